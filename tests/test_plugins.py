@@ -37,7 +37,7 @@ def test_skip_fails_only_if_forbidden(kind: str, tmp_path: Path) -> None:
     (tmp_path / "test_other.py").write_text("def test_other(): pass\n")
     for value, passes in (("", True), ("1", False)):
         done = run_pytest("forbidden_skips", tmp_path, QDNS_FORBID_SKIPS=value)
-        assert passes == (done.returncode == 0), done.stdout + done.stderr
+        assert (done.returncode == 0) == passes, done.stdout + done.stderr
         assert passes or "no knotd" in done.stdout
 
 

@@ -67,7 +67,7 @@ def test_containerfile_instructions() -> None:
     assert len(re.findall(r"^FROM \$\{BASE\}( AS \w+)?$", CONTAINERFILE, re.MULTILINE)) == 2
     copied = re.findall(r"^COPY --from=(\w+) (\S+) (\S+)$", CONTAINERFILE, re.MULTILINE)
     stages = re.findall(r"^FROM \S+ AS (\w+)$", CONTAINERFILE, re.MULTILINE)
-    assert [(stages[0], "/opt/quorumdns", "/opt/quorumdns")] == copied
+    assert copied == [(stages[0], "/opt/quorumdns", "/opt/quorumdns")]
     for line in lines:
         if line.startswith(("ENTRYPOINT", "CMD", "HEALTHCHECK")):
             assert all(isinstance(word, str) for word in json.loads(line[line.index("[") :])), line
@@ -89,7 +89,7 @@ def test_compose() -> None:
     assert hosts == {name: name for name in services}
     for name, service in services.items():
         assert is_command(service["command"])
-        assert name == service["command"][-1]
+        assert service["command"][-1] == name
         assert service["read_only"]
         assert service["cap_drop"] == ["ALL"]
         assert f"{name}:{config.data_dir}" in service["volumes"]
@@ -125,9 +125,9 @@ def test_kubernetes() -> None:
     assert container["env"] == [{"name": "CREDENTIALS_DIRECTORY", "value": "/etc/quorumdns/secrets"}]
     assert security["readOnlyRootFilesystem"]
     labels = by_kind["StatefulSet"]["spec"]["template"]["metadata"]["labels"]
-    assert labels == by_kind["PodDisruptionBudget"]["spec"]["selector"]["matchLabels"]
+    assert by_kind["PodDisruptionBudget"]["spec"]["selector"]["matchLabels"] == labels
     majority = len(config.nodes) // 2 + 1
-    assert majority == by_kind["PodDisruptionBudget"]["spec"]["minAvailable"]
+    assert by_kind["PodDisruptionBudget"]["spec"]["minAvailable"] == majority
     assert by_kind["StatefulSet"]["spec"]["updateStrategy"]["type"] == "RollingUpdate"
 
 
@@ -143,7 +143,7 @@ def test_pods_have_the_host_names_of_the_nodes(monkeypatch: pytest.MonkeyPatch) 
         pod = f"ns-{number}"
         monkeypatch.setattr("socket.gethostname", lambda pod=pod: pod)
         config = load(DEPLOY / "kubernetes/cluster.toml", {}, None)
-        assert f"{pod}.{spec['serviceName']}:7300" == config.node.raft
+        assert config.node.raft == f"{pod}.{spec['serviceName']}:7300"
         assert spec["replicas"] == len(config.nodes)
         assert list(by_name["Service", f"dns-{number}"]["spec"]["selector"].values()) == [pod]
 

@@ -72,7 +72,7 @@ def create_file(path: Path) -> None:
 def test_restart_follows_the_upgrade_check(
     tmp_path: Path, arguments: tuple[str, str], check_code: int, outcome: tuple[int, bool]
 ) -> None:
-    assert outcome == run_postinst(tmp_path, *arguments, check_code=check_code)
+    assert run_postinst(tmp_path, *arguments, check_code=check_code) == outcome
 
 
 def test_only_another_version_of_python_restarts_the_node(tmp_path: Path) -> None:
@@ -95,7 +95,7 @@ def test_installation_says_how_to_enable_a_disabled_node(
     outcome = run_script(tmp_path, "postinst", *arguments, unit_state=unit_state)
     assert outcome.code == 0
     for unit in ("quorumdns", "quorumdns-backup.timer"):
-        assert is_advised == (f"  systemctl enable --now {unit}\n" in outcome.output)
+        assert (f"  systemctl enable --now {unit}\n" in outcome.output) == is_advised
     assert not any(call.startswith(("enable", "start")) for call in outcome.systemctl_calls)
 
 
@@ -133,4 +133,4 @@ def test_purge_names_the_keys_and_the_data_that_stay(tmp_path: Path, kept: list[
     for directory, line in zip(kept, outcome.output.splitlines(), strict=True):
         assert line.startswith(f"kept: {directory} ")
         assert contents[directory] in line
-    assert kept == [directory for directory in contents if Path(f"{tmp_path}{directory}").exists()]
+    assert [directory for directory in contents if Path(f"{tmp_path}{directory}").exists()] == kept

@@ -11,7 +11,7 @@ from tests.support.repository import ROOT
     ("own", "debian"), [("1.0.0rc1", "1.0.0~rc1"), ("1.2.0b3", "1.2.0~b3"), ("1.0.0", "1.0.0")]
 )
 def test_candidate_sorts_before_its_release_in_debian(own: str, debian: str) -> None:
-    assert debian == debian_version(own)
+    assert debian_version(own) == debian
 
 
 @pytest.mark.parametrize("page", ["README.md", "docs/guides/install.md", "docs/tutorial.md"])

@@ -26,4 +26,4 @@ RRSIG = "example.org. 5 IN RRSIG SOA 13 2 5 {}0101000000 20000101000000 12345 ex
 def test_node_decides_if_signature_has_expired(response: str, is_ready: bool, keeps_route: bool) -> None:
     programs = f"timeout() {{ echo '{response}'; }}\ncurl() {{ return {int(not is_ready)}; }}\n"
     script = programs + titled(ROOT / "docs" / "guides" / "anycast.md", "check-dns")
-    assert keeps_route == (subprocess.run(["sh", "-c", script], check=False).returncode == 0)
+    assert (subprocess.run(["sh", "-c", script], check=False).returncode == 0) == keeps_route

@@ -31,4 +31,4 @@ def test_the_configurations_load(tmp_path: Path) -> None:
 def test_every_rfc_that_the_code_cites_is_listed() -> None:
     modules = (ROOT / "node" / "dns").rglob("*.py")
     cited = {number for path in modules for number in re.findall(r"RFC (\d+)", path.read_text())}
-    assert set() == cited - set(re.findall(r"\b\d{4}\b", PAGE.read_text().partition("\n## Standards\n")[2]))
+    assert cited - set(re.findall(r"\b\d{4}\b", PAGE.read_text().partition("\n## Standards\n")[2])) == set()

@@ -47,7 +47,7 @@ def test_every_problem_is_listed() -> None:
     failures = PAGE.with_name("failures.md").read_text()
     failure_rows = "".join(re.findall(r"^\|.*", failures, re.MULTILINE))
     codes = faults | {ANSWERS_SLOW} | (problems - set(re.findall(r"`(\w+)`", failure_rows)))
-    assert set() == codes - set(re.findall(r"^\| `(\w+)` \|", section("Problems"), re.MULTILINE))
+    assert codes - set(re.findall(r"^\| `(\w+)` \|", section("Problems"), re.MULTILINE)) == set()
 
 
 def event(name: str) -> Event:
@@ -61,7 +61,7 @@ def test_every_event_is_listed_with_its_severity() -> None:
     text = section("Events")
     rows = dict(re.findall(r"^\| `(\w+\.\w+)` \| (\w+) \|", text, re.MULTILINE))
     listed = set(re.findall(r"`([a-z-]+\.[a-z_]+)`", text)) - {"verdict.changed"}
-    assert set(NAMES) == listed
+    assert listed == set(NAMES)
     assert rows == {name: event_severity(event(name)) for name in rows}
     ends = {
         "endpoint.up",
@@ -86,7 +86,7 @@ def test_every_event_of_the_state_machine_has_a_name() -> None:
     )
     nouns = {name.partition(".")[0] for name in NAMES}
     kinds = {kind for kind in re.findall(r'"([a-z]+\.[a-z_]+)"', modules) if kind.partition(".")[0] in nouns}
-    assert set() == kinds - {*NAMES, "verdict.changed"}
+    assert kinds - {*NAMES, "verdict.changed"} == set()
 
 
 def test_the_configurations_load(tmp_path: Path) -> None:
@@ -105,4 +105,4 @@ def test_the_configurations_load(tmp_path: Path) -> None:
 def test_the_signature_is_verified(secret: bytes, age_s: int, valid: bool) -> None:
     scope: dict[str, Any] = {}
     exec(blocks(EVENTS_PAGE, "python")[0], scope)
-    assert valid == scope["is_valid"](secret, signature(b"shared", b"{}", int(time.time()) - age_s), b"{}")
+    assert scope["is_valid"](secret, signature(b"shared", b"{}", int(time.time()) - age_s), b"{}") == valid

@@ -23,4 +23,4 @@ def test_the_configurations_load(tmp_path: Path) -> None:
 
 def test_every_provider_is_listed() -> None:
     table = PAGE.read_text().partition("| type | updates |")[2].partition("\n\n")[0]
-    assert set(FAKES) == set(re.findall(r"`(\w+)`", table)) - {"url"}
+    assert set(re.findall(r"`(\w+)`", table)) - {"url"} == set(FAKES)

@@ -29,7 +29,7 @@ from tests.support.documents import GUIDES, ROOT
     ],
 )
 def test_comparison(shown: str, output: str, is_shown: bool) -> None:
-    assert is_shown == shows_output(shown.splitlines(), output)
+    assert shows_output(shown.splitlines(), output) == is_shown
 
 
 def test_a_comment_applies_to_the_next_block_only() -> None:

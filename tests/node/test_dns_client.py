@@ -36,7 +36,7 @@ def test_query_with_any_bytes_and_client_subnet() -> None:
     assert query.question[0].name.to_wire() == name
     assert query.question[0].rdtype == 65
     assert query.flags == 0x0100
-    assert [dns.edns.ECSOption("2001:db8::1", 128)] == list(query.options)
+    assert list(query.options) == [dns.edns.ECSOption("2001:db8::1", 128)]
 
 
 @pytest.mark.parametrize(
@@ -58,7 +58,7 @@ def test_compressed_response_is_read_as_dnspython_wrote_it(type_: str, text: str
     message.set_rcode(23)
     response = read_response(message.to_wire(), NAME, rrset.rdtype)
     assert response is not None
-    assert Sections([(NAME, rrset.rdtype, 1, 60, rrset[0].to_wire())], [], 23, 20) == response.read_sections()
+    assert response.read_sections() == Sections([(NAME, rrset.rdtype, 1, 60, rrset[0].to_wire())], [], 23, 20)
 
 
 @pytest.mark.parametrize(
@@ -92,4 +92,4 @@ def test_many_records_behind_a_chain_of_pointers_are_refused() -> None:
 @given(st.sampled_from([1, 5, 6, 35, 41]), st.integers(0, 40), st.binary(max_size=60), st.integers(1, 3))
 def test_any_bytes_raise_only_bad_response(type_: int, length: int, rest: bytes, count: int) -> None:
     with contextlib.suppress(BadResponse):
-        assert count == len(read(pointer(12) + struct.pack("!HHIH", type_, 1, 0, length) + rest, count).answer)
+        assert len(read(pointer(12) + struct.pack("!HHIH", type_, 1, 0, length) + rest, count).answer) == count

@@ -63,7 +63,7 @@ def test_all_errors_are_reported_with_keys_and_units() -> None:
 )
 def test_stored_objects_are_decoded_and_then_checked(monitor: Monitor, problem: str | None) -> None:
     decoded = msgspec.msgpack.decode(msgspec.msgpack.encode(monitor), type=Monitor)
-    assert problem == fields.find_problem(decoded)
+    assert fields.find_problem(decoded) == problem
 
 
 def test_keys_are_secret_unless_they_are_public() -> None:
@@ -94,5 +94,5 @@ def test_a_reference_to_a_file_keeps_its_text() -> None:
         file: Annotated[Annotated[Path, Text(Path, str)] | None, Key("PEM file")] = None
 
     certificate = read(Certificate, {"file": "tls/a.pem"}, DocumentErrors())
-    assert Certificate(Path("tls/a.pem")) == certificate
+    assert certificate == Certificate(Path("tls/a.pem"))
     assert fields.to_data(certificate) == {"file": "tls/a.pem"}

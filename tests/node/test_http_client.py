@@ -71,8 +71,8 @@ def test_body_size_is_limited(start: bytes, endless: bytes) -> None:
 def test_status_only_needs_no_end_of_the_body(status: int, content: bytes) -> None:
     with serving(b"HTTP/1.1 %d Text\r\n\r\n" % status, b"x" * 1024) as (url, _):
         response = fetch("GET", url, LIMITS, status_only=True)
-    assert status == response.status_code
-    assert content == response.content
+    assert response.status_code == status
+    assert response.content == content
 
 
 @pytest.mark.parametrize(
@@ -146,7 +146,7 @@ def test_pool_reuses_its_connection() -> None:
 def test_errors_hold_no_secrets(url: str, token: str, reason: str) -> None:
     with pytest.raises(HttpError) as caught:
         fetch("GET", url, LIMITS, headers={"Authorization": token})
-    assert reason == str(caught.value)
+    assert str(caught.value) == reason
 
 
 @pytest.mark.parametrize("variable", ["SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "the system"])

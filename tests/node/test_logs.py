@@ -128,7 +128,7 @@ def test_lines_left_out_are_told_of() -> None:
 def test_every_line_names_its_component(path: str, component: str) -> None:
     """By the file that it is written in, so that one can look for it."""
     assert (ROOT / path).exists() or Path(path).is_absolute()
-    assert component == component_of(str(ROOT / path))
+    assert component_of(str(ROOT / path)) == component
 
 
 _SAY = """
@@ -314,8 +314,8 @@ def test_log_that_is_read_again_says_what_it_dropped() -> None:
         output, log = process.communicate("\n\n", timeout=60)
     (dropped,) = output.splitlines()[-1].split()  # without a problem
     lines = [json.loads(line) for line in log.splitlines() if line.startswith("{")]
-    assert [int(dropped)] == [line["lines_since_start"] for line in lines if line["event"] == "log.dropped"][
-        -1:
+    assert [line["lines_since_start"] for line in lines if line["event"] == "log.dropped"][-1:] == [
+        int(dropped)
     ]
     assert lines[-1]["event"] == "a.last"
 

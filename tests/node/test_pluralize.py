@@ -21,7 +21,7 @@ from tests.support.api.fake_cluster import SETTINGS, ZONE, service
 )
 def test_counted(words: tuple[int, str], text: str) -> None:
     """The word has an s, or its own plural, wherever there is not one."""
-    assert text == pluralize(*words)
+    assert pluralize(*words) == text
 
 
 def test_the_events_of_a_cluster_of_one() -> None:

@@ -57,7 +57,7 @@ class Row(Base, Generic[T], frozen=True):
     ],
 )
 def test_needed_format(value: msgspec.Struct, format_: int) -> None:
-    assert format_ == needed_format(value)
+    assert needed_format(value) == format_
 
 
 @pytest.mark.parametrize(
@@ -91,5 +91,5 @@ def outcome(decode: Any) -> Any:
 def test_each_format_reads_its_own_additions() -> None:
     check = Check(1, "quic", (Script(),), 5, is_urgent=True)
     data = msgspec.msgpack.encode(check)
-    assert Check(1, "quic", (Script(),), 5) == decode_in_format(data, Check, 2)
-    assert check == decode_in_format(data, Check, 3)
+    assert decode_in_format(data, Check, 2) == Check(1, "quic", (Script(),), 5)
+    assert decode_in_format(data, Check, 3) == check

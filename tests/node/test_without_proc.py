@@ -41,7 +41,7 @@ def test_the_socket_where_they_meet() -> None:
     """It is at its own path, and works."""
     with tempfile.TemporaryDirectory(dir="/tmp") as folder:
         directory = ipc.Directory(Path(folder))
-        assert f"{folder}/{ipc.SOCKET_NAME}" == directory.socket_path
+        assert directory.socket_path == f"{folder}/{ipc.SOCKET_NAME}"
         with (
             socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener,
             socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as link,

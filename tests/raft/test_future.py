@@ -43,7 +43,7 @@ def test_first_result_counts() -> None:
     pending.set_result(Committed(1, None))
     pending.set_result(LATE)
     pending.add_done_callback(lambda done: results.append(done.result()))
-    assert [Committed(1, None)] * 2 == results
+    assert results == [Committed(1, None)] * 2
     assert pending.done()
 
 
@@ -179,6 +179,6 @@ def test_proposals_are_refused_while_apply_blocks() -> None:
         assert all(isinstance(each, NotCommitted) and each.reason == "busy" for each in refused)
         resume.set()
         taken = [each.result(20) for each in futures if each.result(20) not in refused]
-        assert count == len(taken)
+        assert len(taken) == count
         assert all(isinstance(each, Committed) for each in taken)
         assert isinstance(replica.read_index().result(10), Committed)

@@ -139,7 +139,7 @@ def test_replica_does_not_depose_the_leader() -> None:
             for kind in ("next_node_idx", "response_vote", "pre_vote_reply", "request_vote", "append_entries"):
                 core.on_message(replica, message | {"type": kind})
             assert core.engine.role == LEADER
-            assert term == core.engine.term
+            assert core.engine.term == term
 
 
 def test_only_votes_of_voters_for_this_term_count(clock: Clock) -> None:

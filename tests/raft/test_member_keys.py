@@ -141,7 +141,7 @@ def test_all_keys_of_a_removed_node_stay_out_of_a_new_cluster(cluster: ClusterWi
     cluster.new_key("n2")
     cluster.run_second("old")
     keys = (first_key, cluster.key("n2"))
-    assert keys == cluster.recorded_keys("n2")
+    assert cluster.recorded_keys("n2") == keys
     cluster.commit(MembershipChange("remove", "n2"))
     cluster.stop("n1")
     force_new_cluster(cluster.settings("n1", ()))
@@ -253,7 +253,7 @@ def test_leader_never_records_a_refused_key(harness: CoreHarness) -> None:
         changes = MembershipChanges(core)
         assert not changes.is_pending
         changes.run()
-    assert N2_JOINS_AGAIN.members == core.members.log.current.members
+    assert core.members.log.current.members == N2_JOINS_AGAIN.members
 
 
 def test_forged_members_end_with_the_removal_of_their_sender(harness: CoreHarness) -> None:

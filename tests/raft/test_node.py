@@ -231,7 +231,7 @@ def test_isolated_node_does_not_raise_the_term(cluster: ThreeNodes) -> None:
     wait_until(lambda: cluster.nodes[lonely].status().leader is None, "the leader is missed")
     term = cluster.nodes[lonely].status().term  # not earlier: a stopping leader may have asked it to take over
     wait_until(lambda: isinstance(cluster.propose(lonely, "x", 1.0), NotCommitted), "refused")
-    assert term == cluster.nodes[lonely].status().term
+    assert cluster.nodes[lonely].status().term == term
 
 
 @pytest.fixture(name="short_log")
@@ -250,7 +250,7 @@ def test_restart_from_snapshot_and_log(tmp_path: Path) -> None:
     machine = RecordingStateMachine()
     with running_node(settings, machine) as node:
         wait_until(lambda: node.status().ready, "ready")
-        assert [*(b"%d" % number for number in range(900)), b"last"] == machine.commands
+        assert machine.commands == [*(b"%d" % number for number in range(900)), b"last"]
         assert len(machine.indexes) < 900  # most came with the snapshot, not entry by entry
 
 

@@ -20,7 +20,7 @@ from scripts import freeze_release
     ],
 )
 def test_tags_that_forbid_recording(own: str, tags: list[str], forbidding: str | None) -> None:
-    assert forbidding == freeze_release.find_release_tag(own, tags)
+    assert freeze_release.find_release_tag(own, tags) == forbidding
 
 
 @pytest.mark.parametrize(("tags", "message"), [([f"v{version()}"], "is released"), (None, "in a git clone")])

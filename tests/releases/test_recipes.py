@@ -27,7 +27,7 @@ def copy_as_next_version(folder: Path) -> None:
 
 def run_python(folder: Path, *arguments: str, exit_code: int = 0) -> str:
     done = subprocess.run([sys.executable, *arguments], cwd=folder, check=False, capture_output=True, text=True)
-    assert exit_code == done.returncode, done.stdout[-5_000:] + done.stderr[-5_000:]
+    assert done.returncode == exit_code, done.stdout[-5_000:] + done.stderr[-5_000:]
     return done.stdout
 
 
@@ -55,7 +55,7 @@ def test_recipes_make_a_compatible_version(tmp_path: Path) -> None:
             state = applied.state
             # The second word names the command, which this version may be unable to read.
             assert line.split()[2:] == describe(record, applied).split()[2:]
-            assert result == repr(applied.result)
+            assert repr(applied.result) == result
 
 
 @pytest.mark.release

@@ -29,7 +29,7 @@ def test_build_without_warnings(library: Path, capfd: pytest.CaptureFixture[str]
     assert capfd.readouterr() == ("", "")
     before = library.stat().st_mtime_ns
     assert build(library, only_if_changed=True)
-    assert before == library.stat().st_mtime_ns
+    assert library.stat().st_mtime_ns == before
     assert load_library(library) is not None
 
 

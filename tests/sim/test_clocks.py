@@ -38,7 +38,7 @@ def test_no_node_follows_one_wrong_clock(offset_s: int) -> None:
                 clock = clock_of(cluster, name)
                 assert clock.is_agreed
                 expected = dict.fromkeys(cluster.names, 0) | {wrong: offset_s}
-                assert pytest.approx(expected, abs=1) == clock.offsets_s
+                assert clock.offsets_s == pytest.approx(expected, abs=1)
             jump(cluster, wrong, 0)
 
 
@@ -75,7 +75,7 @@ def test_all_nodes_follow_the_majority() -> None:
         for name in cluster.names[:3]:
             cluster.machines[name].wall_offset_s = HOUR_S
         cluster.run_until(cluster.now_s + NOTICED_S)
-        assert pytest.approx([HOUR_S] * 5, abs=1) == [error_s(cluster, name) for name in cluster.names]
+        assert [error_s(cluster, name) for name in cluster.names] == pytest.approx([HOUR_S] * 5, abs=1)
 
 
 def test_late_reply_is_not_a_wrong_clock() -> None:
@@ -97,7 +97,7 @@ def test_jump_without_a_majority_may_be_a_suspension() -> None:
         cluster.wait(lambda: not cluster.driver("n1").core.members.connected, 10)
         for offset_s, jump_s in ((-HOUR_S, 0), (HOUR_S, HOUR_S), (0, 0)):
             jump(cluster, "n1", offset_s)
-            assert pytest.approx(jump_s, abs=1) == clock_of(cluster, "n1").jump_s
+            assert clock_of(cluster, "n1").jump_s == pytest.approx(jump_s, abs=1)
 
 
 def test_correction_without_a_majority_is_no_suspension() -> None:
@@ -132,6 +132,6 @@ def test_time_from_refused_nodes(readings_s: dict[str, int], latest_s: int) -> N
         with cluster.in_turn("n1"):
             for name, offset_s in readings_s.items():
                 clocks.on_handshake(name, int(1000 * (true_s + offset_s)))
-            assert pytest.approx(latest_s, abs=1) == clocks.compare().latest_ms() / 1000 - true_s
+            assert clocks.compare().latest_ms() / 1000 - true_s == pytest.approx(latest_s, abs=1)
         cluster.run_until(cluster.now_s + UNCONNECTED_S + NOTICED_S)
         assert set(clock_of(cluster, "n1").offsets_s) == {"n1"}

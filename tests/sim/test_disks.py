@@ -47,10 +47,10 @@ def test_disks_that_become_slow_cause_no_election(seed: int, sync_s: float) -> N
         for name in cluster.names * 3:
             assert isinstance(cluster.outcome(cluster.propose(name, 5.0)), Committed)
             cluster.run_until(cluster.now_s + cluster.rng.choice((0.0, 0.7, 5.0)))
-        assert before == terms(cluster)
-        assert [pytest.approx(sync_s, 0.05)] * 3 == [
-            cluster.driver(name).status.sync_s for name in cluster.names
-        ]
+        assert terms(cluster) == before
+        assert [cluster.driver(name).status.sync_s for name in cluster.names] == [
+            pytest.approx(sync_s, 0.05)
+        ] * 3
 
 
 @pytest.mark.parametrize("seed", range(5))

@@ -159,7 +159,7 @@ def test_nobody_repairs_without_a_majority() -> None:
         damage(cluster, "n2", "two")
         cluster.run_until(cluster.now_s + 3 * INTERVAL_S)
         for name in cluster.names:
-            assert Divergence(sides=(("n1",), ("n2",), ("n3",))) == cluster.driver(name).status.divergence
+            assert cluster.driver(name).status.divergence == Divergence(sides=(("n1",), ("n2",), ("n3",)))
         values = [value_of(cluster.process(name).machine.state, "damage") for name in cluster.names]
         assert values == ["one", "two", None]
 
@@ -173,7 +173,7 @@ def test_wrong_leader_sends_no_snapshot_before_it_is_found_out() -> None:
         damage(cluster, leader)
         cluster.write(leader, 30)
         cluster.wait(lambda: cluster.driver(leader).core.engine.base_index > 5)
-        assert Divergence() == cluster.driver(leader).status.divergence
+        assert cluster.driver(leader).status.divergence == Divergence()
         cluster.start(lagging)
         cluster.run_until(cluster.now_s + 3 * INTERVAL_S)
         assert not is_damaged(cluster, lagging)
@@ -287,7 +287,7 @@ def test_two_nodes_without_a_digest_are_no_majority(monkeypatch: pytest.MonkeyPa
             monkeypatch.setattr(cluster.process(name).machine, "digest", lambda: fail)
         cluster.run_until(cluster.now_s + REPAIRED_S)
         assert not is_damaged(cluster, "n3")
-        assert Divergence(sides=(("n1", "n2"), ("n3",))) == cluster.driver("n3").status.divergence
+        assert cluster.driver("n3").status.divergence == Divergence(sides=(("n1", "n2"), ("n3",)))
 
 
 def test_lack_of_memory_for_a_digest_is_no_difference(monkeypatch: pytest.MonkeyPatch) -> None:

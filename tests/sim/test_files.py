@@ -237,7 +237,7 @@ def test_node_on_another_volume_confirms_nothing_that_a_restart_could_lose(then:
         syncs = disk.syncs
         assert not isinstance(cluster.outcome(cluster.propose("n1")), Committed)
         cluster.run_until(cluster.now_s + 5.0)
-        assert syncs == disk.syncs
+        assert disk.syncs == syncs
         if then != "restart":
             disk.swap_volume(other)
         if then == "mount":
@@ -345,7 +345,7 @@ def test_leader_replaces_the_damaged_snapshot_that_a_follower_needs(what: str) -
         cluster.start(away)
         cluster.wait(lambda: has_all(cluster, away))
         cluster.wait(lambda: reported(cluster, leader) == {SNAPSHOT: what})
-        assert term == cluster.driver(leader).core.engine.term
+        assert cluster.driver(leader).core.engine.term == term
 
 
 def test_leader_replaces_a_snapshot_that_it_cannot_read(monkeypatch: pytest.MonkeyPatch) -> None:

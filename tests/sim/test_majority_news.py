@@ -22,7 +22,7 @@ def test_follower_passes_on_the_news_until_the_leader_is_gone() -> None:
         assert left_out in informed_nodes(cluster)
         assert not cluster.driver(left_out).status.has_quorum
         cluster.crash(other, power=True)
-        assert set() == informed_nodes(cluster)
+        assert informed_nodes(cluster) == set()
 
 
 def test_halted_node_hears_of_a_majority_until_the_next_disk_is_full() -> None:
@@ -35,7 +35,7 @@ def test_halted_node_hears_of_a_majority_until_the_next_disk_is_full() -> None:
         assert cluster.driver(first).status.halt is not None
         cluster.machines[second].disk.is_full = True
         cluster.propose(leader)
-        assert set() == informed_nodes(cluster)
+        assert informed_nodes(cluster) == set()
 
 
 def test_majority_of_witnesses_says_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -51,6 +51,6 @@ def test_majority_of_witnesses_says_nothing(monkeypatch: pytest.MonkeyPatch) -> 
         assert left_out in informed_nodes(cluster)
         cluster.network.block(leader, left_out)
         cluster.network.block(left_out, leader)
-        assert set() == informed_nodes(cluster)
+        assert informed_nodes(cluster) == set()
         witnesses.clear()
         assert left_out in informed_nodes(cluster)

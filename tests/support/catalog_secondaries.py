@@ -26,7 +26,7 @@ def qdns(nodes: Nodes, line: str, code: int = 0) -> str:
     """Run a command in this process, at the leader; return its output."""
     api = f"http://{nodes.lab.address(nodes.leader())}:{API_PORT}"
     with contextlib.redirect_stdout(io.StringIO()) as out:
-        assert code == main([*line.split(), "--api", api, "--token-file", str(nodes.folder / "api-token")]), (
+        assert main([*line.split(), "--api", api, "--token-file", str(nodes.folder / "api-token")]) == code, (
             out.getvalue()
         )
     return out.getvalue()

@@ -96,7 +96,7 @@ def check(nodes: Nodes, writes: WriteLog, *numbers: int) -> int:
     for number in numbers or nodes.numbers:
         compare(f"ns{number} at index {index}", _records(nodes, number), writes)
     strange = {code for code in writes.refused.values() if code not in NOTHING_CHANGED}
-    assert set() == strange, f"refused for no good reason: {strange}"
+    assert strange == set(), f"refused for no good reason: {strange}"
     return index
 
 

@@ -95,7 +95,7 @@ def test_skip_link_search_key_and_theme(cluster: FakeCluster) -> None:
             page.keyboard.press("/")
             page.keyboard.type("192.0.2.10\n")
             page.get_by_role("heading", name="Search: 192.0.2.10").wait_for()
-            assert light != page.evaluate("getComputedStyle(document.body).backgroundColor")
+            assert page.evaluate("getComputedStyle(document.body).backgroundColor") != light
 
     run_in_thread(cluster, work)
 
@@ -165,7 +165,7 @@ def test_untouched_form_of_a_push_target_changes_nothing(cluster: FakeCluster) -
 
     before = cluster.state.targets["knot"].spec
     run_in_thread(cluster, work)
-    assert before == cluster.state.targets["knot"].spec
+    assert cluster.state.targets["knot"].spec == before
 
 
 def page_paths() -> list[str]:
@@ -255,7 +255,7 @@ def test_page_switches_to_another_node(cluster: FakeCluster) -> None:
         writing.get_by_role("searchbox", name="Search", exact=True).fill("half a wor")
         kill()
         page.get_by_text("Served by ns2").wait_for(timeout=60_000)
-        assert f"http://{second.addresses[0]}/?range=1h" == page.url
+        assert page.url == f"http://{second.addresses[0]}/?range=1h"
         offered = writing.locator("#connection")
         offered.get_by_text("ready", exact=True).wait_for(timeout=60_000)
         assert [" ".join(offer.split()) for offer in offered.locator("[data-other]").all_inner_texts()] == [
@@ -265,7 +265,7 @@ def test_page_switches_to_another_node(cluster: FakeCluster) -> None:
         assert writing.get_by_role("searchbox", name="Search", exact=True).input_value() == "half a wor"
         offered.get_by_role("link", name="ns2").click()
         writing.get_by_text("Served by ns2").wait_for()
-        assert f"http://{second.addresses[0]}{SERVICE}" == writing.url
+        assert writing.url == f"http://{second.addresses[0]}{SERVICE}"
         # The node that stops refuses connections, or says 503 on those that are open.
         assert not [fault for fault in errors if "net::ERR_" not in fault and "503" not in fault]
 

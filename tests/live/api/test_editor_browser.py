@@ -107,7 +107,7 @@ def test_find_and_change_a_record(has_mouse: bool) -> None:
 
     rrset = in_large_zone(task, has_mouse).state.zones[ZONE].get(MAIL, A)
     assert rrset is not None
-    assert (bytes((192, 0, 2, 26)),) == rrset.rdatas
+    assert rrset.rdatas == (bytes((192, 0, 2, 26)),)
 
 
 def test_import_of_file_that_is_not_utf8(has_mouse: bool) -> None:

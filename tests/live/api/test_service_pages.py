@@ -125,7 +125,7 @@ def test_new_service_shows_the_fields_of_its_check_and_tests_it(cluster: FakeClu
         cluster, work, prober__run_trial=returning({"192.0.2.7": ProbeResult(False, 0, "connection refused")})
     )
     service = cluster.state.services[SHOP].service
-    assert Check("tcp", 25) == service.check
+    assert service.check == Check("tcp", 25)
     assert service.selection == "weighted"
     assert errors == []
 
@@ -159,7 +159,7 @@ def test_untouched_forms_change_nothing(cluster: FakeCluster) -> None:
                 page.get_by_text("saved.").wait_for()
 
     run_in_thread(cluster, work)
-    assert before == cluster.state.services[WWW].service
+    assert cluster.state.services[WWW].service == before
 
 
 def test_drain_without_javascript(cluster: FakeCluster) -> None:

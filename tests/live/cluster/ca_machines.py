@@ -146,7 +146,7 @@ class Machines:
             env=environ,
             timeout=60,
         )
-        assert code == done.returncode, done.stdout + done.stderr
+        assert done.returncode == code, done.stdout + done.stderr
         return done.stdout + done.stderr
 
     def url(self, name: str) -> str:

@@ -57,7 +57,7 @@ def only_expected_answers(cluster: HealthCluster, **allowed: list[set[str]]) -> 
     for fqdn, answers in seen.items():
         wrong = [sorted(each) for each in answers if set(each) not in may[fqdn]]
         assert wrong == [], f"{fqdn} was answered so meanwhile"
-    assert set(PORTS) == set(seen)
+    assert set(seen) == set(PORTS)
 
 
 def evidence(cluster: HealthCluster, fqdn: str, address: str, asked: int = 2) -> set[str]:

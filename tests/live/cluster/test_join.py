@@ -123,8 +123,8 @@ def test_machines_join_and_one_is_replaced(machines: Machines) -> None:
     assert roles(machines.status(3)) == {"ns1": "voter", "ns2": "voter", "ns3": "voter", "edge": "replica"}
     machines.run(4, "qdns record set a.example.org A 192.0.2.1 --wait all")
     with machines.lab.entered():
-        assert [{"192.0.2.1"}] * 4 == [ask(Lab.address(number), 53, "a.example.org") for number in (2, 3, 4, 5)]
-        assert {Lab.address(4)} == ask(Lab.address(2), 53, "ns1.example.com")
+        assert [ask(Lab.address(number), 53, "a.example.org") for number in (2, 3, 4, 5)] == [{"192.0.2.1"}] * 4
+        assert ask(Lab.address(2), 53, "ns1.example.com") == {Lab.address(4)}
     assert "only voters have the key" in machines.run(5, "qdns tsig list -o json")
     wait_until(
         lambda: '"state": "ready"' in machines.run(2, "qdns node show edge -o json"),
@@ -238,7 +238,7 @@ def test_replica_has_changes_that_no_voter_has(machines: Machines) -> None:
     machines.run(3, "qdns record set after.example.org A 192.0.2.1 --wait all")
     with machines.lab.entered():
         for name in ("late.example.org", "after.example.org"):
-            assert [{"192.0.2.1"}] * 2 == [ask(Lab.address(number), 53, name) for number in (2, 3)]
+            assert [ask(Lab.address(number), 53, name) for number in (2, 3)] == [{"192.0.2.1"}] * 2
 
 
 def test_failed_joins_change_nothing_and_can_be_repeated(machines: Machines) -> None:

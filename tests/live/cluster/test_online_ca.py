@@ -72,7 +72,7 @@ def _check_public_certificate(machines: Machines) -> None:
     own = machines.certificates("ns1")[1]
     assert hosts_in(machines.served("ns1", "DNS.example.net")) == ("*.example.net",)
     for server_name in (None, "ns1.example.net", "a.b.example.net"):
-        assert own == machines.served("ns1", server_name)
+        assert machines.served("ns1", server_name) == own
     machines.write_public_certificate("ns1", "ns1.example.net")
     wait_until(lambda: machines.problems("public_certificate_unused"), "no client can get this certificate")
     machines.write_public_certificate("ns1", "dns.example.org")

@@ -116,7 +116,7 @@ class UpgradableCluster:
     def qdns(self, code: Path, *words: str, exit_code: int = 0, number: int = 1) -> str:
         """Run the command of a version on the machine of a node; return its output."""
         done = self.run(code, *words, number=number)
-        assert exit_code == done.returncode, done.stdout + done.stderr
+        assert done.returncode == exit_code, done.stdout + done.stderr
         return done.stdout + done.stderr
 
     def run(self, code: Path, *words: str, number: int) -> subprocess.CompletedProcess[str]:
@@ -225,12 +225,12 @@ class UpgradableCluster:
         pid = self.nodes.pid(number)
         assert message in self.refuse(number, code, "upgrade", "check")
         self.writes.wait_acknowledged(1, number)
-        assert pid == self.nodes.pid(number)
+        assert self.nodes.pid(number) == pid
 
         self._stop_for_restart(number)
         files = self._read_files(number)
         assert message in self.refuse(number, code, "run")
-        assert files == self._read_files(number)
+        assert self._read_files(number) == files
         self.nodes.start(number, code=running)
         self.nodes.wait_ready(number, timeout_s=REPLAY_S)
         self.writes.wait_acknowledged(1, number)
@@ -360,7 +360,7 @@ def test_new_command_and_rule_wait_for_the_end_of_the_upgrade(tmp_path: Path) ->
 
         # The old version reads what a cluster of new nodes has written.
         cluster.replace(first, ROOT)
-        assert first == cluster.next_node("upgrade")
+        assert cluster.next_node("upgrade") == first
         cluster.replace(first, new)
 
         wait_until(lambda: nodes.api("GET", 1, "/v1/upgrade").json()["step"] == "finish", "all are upgraded")
@@ -374,7 +374,7 @@ def test_new_command_and_rule_wait_for_the_end_of_the_upgrade(tmp_path: Path) ->
         cluster.refuse_both_ways(first, ROOT, too_new, running=new)
         for name in ("before", "mixed", "upgraded"):
             cluster.wait_for_record(name)
-        assert set() == nodes.answer(first, f"after.{ZONE}")
+        assert nodes.answer(first, f"after.{ZONE}") == set()
 
 
 def test_careless_and_skipped_versions_lose_no_write(tmp_path: Path) -> None:
@@ -424,7 +424,7 @@ def follow_versions_that_disagree(cluster: UpgradableCluster, careless: Path) ->
     cluster.write_short_ttl(1, "disputed")
     write_until_snapshots()
     wait_for(lambda: "versions_disagree" in problems(), "the versions disagree")
-    assert [{"192.0.2.5"}, set()] == [nodes.answer(number, f"disputed.{ZONE}") for number in (1, 2)]
+    assert [nodes.answer(number, f"disputed.{ZONE}") for number in (1, 2)] == [{"192.0.2.5"}, set()]
 
     for words in backups:
         cluster.qdns(ROOT, *words)

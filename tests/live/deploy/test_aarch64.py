@@ -147,14 +147,14 @@ def test_node_answers_through_workers(root: Path, tmp_path: Path, monkeypatch: p
 
     def is_answered_by_worker(address: str) -> bool:
         before = read("/v1/status?scope=local")["answers"]["native_responses"]
-        assert address == str(dns.query.udp(query, "127.0.0.1", 60, node.port).answer[0][0])
+        assert str(dns.query.udp(query, "127.0.0.1", 60, node.port).answer[0][0]) == address
         return read("/v1/status?scope=local")["answers"]["native_responses"] > before
 
     with node:
         for address in ("192.0.2.1", "192.0.2.200"):
             run(*qdns, "record", "set", "www.example.org", "A", address, "--api", url)
             wait_until(lambda address=address: is_answered_by_worker(address), "a UDP worker answers", 120)
-            assert address == str(dns.query.tcp(query, "127.0.0.1", 60, node.port).answer[0][0])
+            assert str(dns.query.tcp(query, "127.0.0.1", 60, node.port).answer[0][0]) == address
         wait_until(lambda: read("/v1/stats?by=node").get("queries", 0) >= 4, "the collector has counted", 120)
     for transport, expected_call in (("udp", "sendmmsg"), ("tcp", "accept4")):
         calls = set()
@@ -163,7 +163,7 @@ def test_node_answers_through_workers(root: Path, tmp_path: Path, monkeypatch: p
             calls |= set(re.findall(r"^\d+ (\w+)\(", in_sandbox, re.MULTILINE))
         assert expected_call in calls
         rules = sandbox._permitted_calls(is_udp=transport == "udp", may_open=True)
-        assert set() == calls - {rule.name for rule in rules}
+        assert calls - {rule.name for rule in rules} == set()
 
 
 def test_reader_agrees_with_python(root: Path, tmp_path: Path) -> None:

@@ -34,7 +34,7 @@ def inside(root: Path, *words: str, code: int = 0) -> str:
     done = subprocess.run(
         ["chroot", str(root), *words], check=False, capture_output=True, text=True, env=environ, timeout=600
     )
-    assert code == done.returncode, (words, done.stdout, done.stderr)
+    assert done.returncode == code, (words, done.stdout, done.stderr)
     return done.stdout
 
 
@@ -56,7 +56,7 @@ def test_package_contents(package: Path, tmp_path: Path) -> None:
     installed = {folder.name.lower() for folder in stage.glob(f"{LIBRARIES}/*.dist-info")}
     pins = re.findall(r"^([\w-]+)==(\S+)", (ROOT / "requirements/runtime.txt").read_text(), re.MULTILINE)
     locked = {f"{name.replace('-', '_')}-{pinned}.dist-info" for name, pinned in pins}
-    assert {f"quorumdns-{version()}.dist-info"} == installed - locked
+    assert installed - locked == {f"quorumdns-{version()}.dist-info"}
     for python in PYTHONS:
         tag = python.replace(".", "")
         assert list(stage.glob(f"usr/lib/quorumdns/lib/python{python}/site-packages/uvloop/*-{tag}-*.so"))

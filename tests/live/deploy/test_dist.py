@@ -35,7 +35,7 @@ def test_checksums_cover_all_files(dist: Path) -> None:
 def test_archive_has_all_files_of_the_repository(dist: Path) -> None:
     with tarfile.open(dist / f"quorumdns-{version()}.tar.gz") as archive:
         names = {name.partition("/")[2] for name in archive.getnames()}
-    assert set() == set(list_files()) - names
+    assert set(list_files()) - names == set()
     assert "node/dns/worker/libnative.so" not in names
 
 
@@ -45,7 +45,7 @@ def test_wheel_has_a_portable_tag_and_the_reader(dist: Path, machine: str, elf_n
         pytest.skip(f"needs {cross_compiler(machine)}")
     (wheel,) = dist.glob(f"*manylinux_2_17_{machine}*.whl")
     with zipfile.ZipFile(wheel) as files:
-        assert elf_number == files.read("node/dns/worker/libnative.so")[18]  # e_machine of elf(5)
+        assert files.read("node/dns/worker/libnative.so")[18] == elf_number  # e_machine of elf(5)
 
 
 @pytest.mark.parametrize("pattern", ["*.tar.gz", f"*{platform.machine()}.whl"], ids=["source", "wheel"])

@@ -300,7 +300,7 @@ def test_api_server_gets_the_changes_of_the_upgrade_guide(kubernetes: Kubernetes
     strategy = kubernetes.get("statefulset", "ns")["spec"]["updateStrategy"]
     assert installed["replicas"] == strategy["rollingUpdate"]["partition"]
     kubernetes.run(titled(UPGRADE_GUIDE, "go back"))
-    assert installed == kubernetes.get("statefulset", "ns")["spec"]
+    assert kubernetes.get("statefulset", "ns")["spec"] == installed
 
     kubernetes.run("echo '# changed' >> cluster.toml; kubectl apply -k .")
     assert installed["template"]["spec"] != get_pod_spec(kubernetes), (
@@ -339,7 +339,7 @@ def test_nodes_run_from_the_objects_of_kubernetes(
 
         service = kubernetes.get("service", "api")["spec"]
         (port,) = service["ports"]
-        assert STATEFUL_SET["spec"]["template"]["metadata"]["labels"] == service["selector"]
+        assert service["selector"] == STATEFUL_SET["spec"]["template"]["metadata"]["labels"]
         route = f"api.quorumdns.svc:{port['port']}:{Lab.address(3)}:{port['targetPort']}"
         run(
             "curl",
@@ -378,7 +378,7 @@ def test_containers_guide(podman: list[str], storage: Path, tmp_path: Path) -> N
     assert follow("record").endswith("\n" + titled(CONTAINERS_GUIDE, "answer"))
     token = (project / "secrets/api-token").read_text().strip()
     dashboards = re.findall(r"<(http://127\S+)>", CONTAINERS_GUIDE.read_text())
-    assert len(NUMBERS) == len(dashboards)
+    assert len(dashboards) == len(NUMBERS)
     for url in dashboards:
         assert "Log in" in requests.get(url, timeout=30).text
         assert requests.get(f"{url}/v1/zones", headers={"Authorization": f"Bearer {token}"}, timeout=30).ok

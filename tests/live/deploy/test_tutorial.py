@@ -279,13 +279,13 @@ def test_tutorial(package: Path, debian: Path, tmp_path: Path, has_systemd: bool
         ns1(create_service)
         wait_for_www(2, WEB_SERVERS)
         assert set(WEB_SERVERS) < set(run(*dig.split()).splitlines())
-        assert set(WEB_SERVERS) == verified_addresses(2, ds)
+        assert verified_addresses(2, ds) == set(WEB_SERVERS)
 
         (dig,), (show,) = steps("3. Try a failover")
         first_web_server.close()
         wait_for_www(3, WEB_SERVERS[1:])
         assert WEB_SERVERS[0] not in run(*dig.split())
-        assert {WEB_SERVERS[1]} == verified_addresses(3, ds)
+        assert verified_addresses(3, ds) == {WEB_SERVERS[1]}
         wait_for_www(1, WEB_SERVERS[1:])
         assert re.search(f"{WEB_SERVERS[0]}.* down", ns1(show))
         stack.enter_context(web_server(lab, WEB_SERVERS[0], packages))
@@ -299,5 +299,5 @@ def test_tutorial(package: Path, debian: Path, tmp_path: Path, has_systemd: bool
             upgrade(nodes, restarts, has_systemd=has_systemd)
         with no_lost_query(lab, 1, 2):
             replace_ns3(nodes, lambda: machine(4, "ns3"))
-        assert set(WEB_SERVERS) == verified_addresses(4, ds)
+        assert verified_addresses(4, ds) == set(WEB_SERVERS)
         wait_until(lambda: {Lab.address(4)} == ask(Lab.address(4), 53, "ns3.example.com"), "the new address")

@@ -51,9 +51,9 @@ def test_builds_from_checkout_and_image_sources_are_equal(tmp_path: Path) -> Non
     assert wheels[0].read_bytes() == wheels[1].read_bytes()
     names = zipfile.ZipFile(wheels[0]).namelist()
     is_compiled = "node/dns/worker/libnative.so" in names
-    assert is_compiled == bool(is_supported() and compiler())
-    assert is_compiled != wheels[0].name.endswith("-py3-none-any.whl")
-    assert {"node", "raft", f"quorumdns-{version()}.dist-info"} == {name.split("/")[0] for name in names}
+    assert bool(is_supported() and compiler()) == is_compiled
+    assert wheels[0].name.endswith("-py3-none-any.whl") != is_compiled
+    assert {name.split("/")[0] for name in names} == {"node", "raft", f"quorumdns-{version()}.dist-info"}
 
 
 def test_wheel_for_others_needs_the_compiled_reader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -27,7 +27,7 @@ def test_commands(shell: Shell) -> None:
     shell("qdns zone create example.com --ns ns1.example.com")
     reference = ROOT / "docs" / "reference"
     examples = blocks(reference / "service-changes.md", "sh") + blocks(reference / "health.md", "sh")
-    assert len(EXPECTED) == len(examples)
+    assert len(examples) == len(EXPECTED)
     for example, expected in zip(examples, EXPECTED, strict=True):
         script = example.replace("192.0.2.30", "127.0.0.12").replace("192.0.2.31", "127.0.0.13")
         output = shell(script.replace("{}:443", "{}:8778"))

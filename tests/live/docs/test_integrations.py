@@ -265,4 +265,4 @@ def test_updates_of_cert_manager(shell: Shell) -> None:
     removing.delete("_acme-challenge.k8s", "TXT", "proof")
     for update, answer in ((adding, '"proof"\n'), (removing, "")):
         assert dns.query.udp(update, "127.0.0.1", timeout=30).rcode() == 0
-        assert answer == shell("dig +short _acme-challenge.k8s.example.com TXT @127.0.0.1")
+        assert shell("dig +short _acme-challenge.k8s.example.com TXT @127.0.0.1") == answer

@@ -134,9 +134,9 @@ def test_quick_start(shell: Shell) -> None:
     (own,) = blocks(README, "", heading="Quick start")
     *create, query_apex = own.splitlines()
     shell("\n".join(create))
-    assert ADDRESSES[1:] == sorted(shell(query_apex).split())
+    assert sorted(shell(query_apex).split()) == ADDRESSES[1:]
     assert shell("dig +short mail.example.com @127.0.0.1 -p 9000") == "192.0.2.7\n"
-    assert ADDRESSES[1:] == sorted(shell("dig +short www.example.com @127.0.0.1 -p 9000").split())
+    assert sorted(shell("dig +short www.example.com @127.0.0.1 -p 9000").split()) == ADDRESSES[1:]
 
 
 def test_query_without_dig(shell: Shell, tmp_path: Path) -> None:

@@ -67,7 +67,7 @@ class Incident:
         wait_for(lambda: self._received("team", report, subject), f"the team gets {report}")
         # The pager's copy may come later than the team's, so its absence alone would prove little.
         severity = self._received("team", report, subject)[0]["severity"]
-        assert {"team": "warning", "pager": "critical"}[report.receiver] == severity
+        assert severity == {"team": "warning", "pager": "critical"}[report.receiver]
         assert (report.receiver == "pager") == bool(self._received("pager", report, subject))
         del self.unconfirmed[0]
         return True

@@ -112,7 +112,7 @@ def test_views(node: Process, tmp_path: Path) -> None:
         for view in ("office", "resolver", "late"):
             done = run_import(node, tmp_path / "named.conf", "--view", view)
             assert done.code == 3
-            assert set() == done.zones
+            assert done.zones == set()
             assert "both.view" in done.losses
         done = run_import(node, tmp_path / "named.conf", "--view", "world")
         assert done.zones == public
@@ -211,7 +211,7 @@ def test_knot_conf(node: Process, tmp_path: Path) -> None:
     public = in_zone("knot", "plain sorted 0/25 including more")
     with running("knotd -c knot.conf", tmp_path, old, [*public, "ttls.knot"]):
         done = run_import(node, tmp_path / "knot.conf")
-        assert public == done.zones, done
+        assert done.zones == public, done
         assert in_zone("knot", "private synthetic ttls") == done.losses.keys(), done
         assert done.skipped == {"secondary.knot"}
         wait_for_refusal(old, ["private.knot"], "NOTAUTH")

@@ -248,7 +248,7 @@ def test_verdicts(name: str, verdicts: dict[str, tuple[Verdict, ...]]) -> None:
     words = ["up" if verdict.up else "down" for verdict in verdicts[name]]
     is_unanimous = len(set(words)) == 1
     assert case.verdicts == (words[0] if is_unanimous else " ".join(words)), f"{words} {verdicts[name]}"
-    assert is_unanimous != bool(case.why), "a difference needs a reason, and only a difference"
+    assert bool(case.why) != is_unanimous, "a difference needs a reason, and only a difference"
 
 
 def test_evidence_of_a_common_name(verdicts: dict[str, tuple[Verdict, ...]]) -> None:

@@ -409,14 +409,14 @@ def test_generated_requests(theirs: Server, ours: Server) -> None:
     for number in range(REQUESTS):
         call = generator.next_call()
         status, body = send(theirs, call)
-        assert (status, body) == send(ours, call), (number, call)
+        assert send(ours, call) == (status, body), (number, call)
         statuses[status] += 1
         if not call.zone:
             continue
         read = Call("GET", path_of(call.zone))
         read_metadata = Call("GET", f"{path_of(call.zone)}/metadata")
         shown = send(theirs, read)
-        assert shown == send(ours, read), (number, call)
+        assert send(ours, read) == shown, (number, call)
         generator.zones.pop(call.zone, None)
         if shown[0] == 200:
             generator.zones[call.zone] = shown[1]

@@ -120,7 +120,7 @@ def test_refused_update(
     code, text = run(tool, "-y", f"hmac-sha256:{key}:{SECRETS[key]}", stdin=script(tool, ours.port, command))
     assert code != 0
     assert expected in text
-    assert serial == log.state.zones[ZONE].serial
+    assert log.state.zones[ZONE].serial == serial
 
 
 @pytest.mark.safety

@@ -85,4 +85,4 @@ def test_zone_file_written_by_bind(style: str, tmp_path: Path) -> None:
     shutil.copy(ZONES / "example.test.zone", tmp_path / "zone")
     origin = from_text("example.test")
     original = records((tmp_path / "zone").read_text(), origin, tmp_path)
-    assert original == records(compile_zone(tmp_path, "example.test", "-s", style), origin, tmp_path)
+    assert records(compile_zone(tmp_path, "example.test", "-s", style), origin, tmp_path) == original

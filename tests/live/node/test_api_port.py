@@ -91,7 +91,7 @@ def test_untrusted_certificate_is_an_error(node: tuple[Process, trustme.CA], tmp
                 "PUT", "/v1/zones/example.org/rrsets/x.example.org/A", {"rdatas": ["192.0.2.1"]}
             )
         failures.append(failed.value)
-    assert {ExitCode.UNREACHABLE} == {each.code for each in failures}
+    assert {each.code for each in failures} == {ExitCode.UNREACHABLE}
     for each in failures[:2]:
         assert "unknown CA" in each.facts[0]
         assert "--ca FILE" in each.hint
@@ -110,7 +110,7 @@ def test_unix_socket_needs_no_token(node: tuple[Process, trustme.CA]) -> None:
     client = client_of(process, f"http+unix://{str(socket).replace('/', '%2F')}")
     wait_until(lambda: client.find("/v1/zones/example.org") is not None, "the cluster is seeded")
     client.write("PUT", "/v1/zones/example.org/rrsets/www.example.org/A", {"rdatas": ["192.0.2.1"]})
-    assert f"local:{getpass.getuser()}" == client.get("/v1/events")["items"][-1]["actor"]
+    assert client.get("/v1/events")["items"][-1]["actor"] == f"local:{getpass.getuser()}"
     assert socket.stat().st_mode & 0o777 == 0o660
 
 

@@ -56,4 +56,4 @@ def test_only_the_present_key_is_accepted(tmp_path: Path) -> None:
     with node:
         assert accepted_secrets(node) == {SECOND}
         requests.delete(url, timeout=30).raise_for_status()
-        assert set() == accepted_secrets(node)
+        assert accepted_secrets(node) == set()

@@ -226,7 +226,7 @@ def test_serve_stale_for() -> None:
             else:
                 await until(lambda r=component_: r.view().is_stale)
             answer = exchange(query("www.example. A", use_edns=0), component_.view())
-            assert (dns.rcode.NOERROR if answers_for_ever else dns.rcode.SERVFAIL) == answer.rcode()
+            assert answer.rcode() == (dns.rcode.NOERROR if answers_for_ever else dns.rcode.SERVFAIL)
             assert answers_for_ever or "serve_stale_for" in answer.options[0].text
             has_quorum[0] = True
             await until(lambda r=component_: not r.view().is_stale)
@@ -267,7 +267,7 @@ def test_no_transfers_after_a_reload_with_an_unreadable_ca(tmp_path: Path) -> No
         await component_.start()
         for is_refused in (True, False):
             component_.reload(replace(settings, tls=replace(files, ca=tmp_path / "ca.pem")))
-            assert is_refused == bool(component_.view().settings.access.transfer_problem(None, "127.0.0.1"))
+            assert bool(component_.view().settings.access.transfer_problem(None, "127.0.0.1")) == is_refused
             authority.cert_pem.write_to_path(tmp_path / "ca.pem")
         await component_.stop()
 

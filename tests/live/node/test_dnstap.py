@@ -114,7 +114,7 @@ def test_each_query_and_response_is_read(tmp_path: Path, workers: int) -> None:
         for protocol, label, type_ in questions
         for kind in ("AQ", "AR")
     ]
-    assert sorted(expected) == sorted((row[2], row[-3], row[-1]) for row in rows)
+    assert sorted((row[2], row[-3], row[-1]) for row in rows) == sorted(expected)
     assert all(row[3].startswith("127.0.0.1:") for row in rows)
     details = "\n".join(read_lines(output, "-y"))
     assert "version: quorumdns" in details

@@ -106,7 +106,7 @@ def test_workers_answer_after_a_lack_of_memory(tmp_path: Path, where: str) -> No
                 lambda: ask("127.0.0.1", node.port, "large.example.org") == {"192.0.2.2"},
                 "the entry is applied",
             )
-            assert before == workers(node)
+            assert workers(node) == before
 
 
 def test_permanent_errors_end_a_node_for_good(tmp_path: Path) -> None:

@@ -163,8 +163,8 @@ def test_cluster_restart_loses_no_query(node: Process) -> None:
         finally:
             stream.end()
         assert stream.wrong == []
-        assert before == worker_pids(node)
-        assert old_pid != (node.folder / "ns1.pid").read_text()
+        assert worker_pids(node) == before
+        assert (node.folder / "ns1.pid").read_text() != old_pid
     finally:
         run_cluster_command("down")
 
@@ -222,7 +222,7 @@ def test_successor_of_a_killed_node_adopts_the_udp_workers(node: Process) -> Non
     finally:
         stream.end()
     assert stream.wrong == []
-    assert before == worker_pids(node)
+    assert worker_pids(node) == before
 
 
 def test_udp_workers_answer_while_the_main_process_is_stopped(node: Process) -> None:
@@ -241,7 +241,7 @@ def test_udp_workers_answer_while_the_main_process_is_stopped(node: Process) -> 
         stream.end()
     assert stream.wrong == []
     wait_until(lambda: response_counters(node)["udp_workers"] == 2, "the node goes on", timeout_s=30)
-    assert before == worker_pids(node)
+    assert worker_pids(node) == before
 
 
 def test_killed_udp_worker_is_replaced(node: Process) -> None:
@@ -271,7 +271,7 @@ def test_sigusr1_keeps_the_udp_workers_running(node: Process) -> None:
         at = stream.asked
         wait_until(lambda: stream.asked > at + 1_000, "asking without the node", timeout_s=60)
         node.process = start_successor(node)
-        assert before == worker_pids(node)
+        assert worker_pids(node) == before
     finally:
         stream.end()
     assert stream.wrong == []

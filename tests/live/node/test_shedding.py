@@ -50,7 +50,7 @@ def test_rate_limit_shows_in_the_status(tmp_path: Path, workers: int) -> None:
         with contextlib.closing(HttpConnection(HOST, node.api_port)) as api:
             flags = [dns.query.udp(query, HOST, 30, node.port).flags for _ in range(500)]
             # Without AA, glibc would not try TCP.
-            assert {dns.flags.AA} == {each & dns.flags.AA for each in flags if each & dns.flags.TC}
+            assert {each & dns.flags.AA for each in flags if each & dns.flags.TC} == {dns.flags.AA}
             while b'"code":"rate_limited"' not in await api.request("GET", "/v1/status", b""):
                 dns.query.udp(query, HOST, 30, node.port)
 

@@ -61,8 +61,8 @@ def test_top_names_are_right_and_survive_a_restart(tmp_path: Path) -> None:
         output = subprocess.run(words, cwd=tmp_path, capture_output=True, text=True, check=True).stdout
         assert re.search(r"Queries lost:\s+0 ", output)
         wait_until(lambda: count_nxdomain() >= 4_500, "all queries are counted")
-        assert set(FREQUENT) == {row["key"] for row in read()["items"]}
+        assert {row["key"] for row in read()["items"]} == set(FREQUENT)
     with node:
         assert count_nxdomain() == 4_500
-        assert set(FREQUENT) == set(qdns("stats --by name --since 7d --limit 10 -o name").stdout.split())
+        assert set(qdns("stats --by name --since 7d --limit 10 -o name").stdout.split()) == set(FREQUENT)
         assert re.search(r"127\.0\.0\.0/24 +[\d,]+ ", qdns("stats --by client").stdout)

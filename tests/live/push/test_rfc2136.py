@@ -153,7 +153,7 @@ def test_name_below_a_dname(kind: type[NameServer], transfers: bool, tmp_path: P
         put(server, dname)
         rrsets = (desired("192.0.2.1", name="a"), desired("192.0.2.1", name="www.old"))
         delivered = asyncio.run(deliver(client(server), ZonePlan(ZONE, rrsets), DeliveryOptions(1), no_guard))
-        assert {(rrsets[1].name, A): "dname"} == {key: error.code for key, error in delivered.failed.items()}
+        assert {key: error.code for key, error in delivered.failed.items()} == {(rrsets[1].name, A): "dname"}
         removed = DesiredRRset(dname.name, dname.type, 0, (), dname.rdatas)
         assert len(push(client(server), removed, *rrsets)) == 2
         assert ["192.0.2.1"] == server.ask("a.example.org") == server.ask("www.old.example.org")
@@ -182,7 +182,7 @@ def test_contended_name_does_not_block_others() -> None:
         deliver(Contended(server, "ns1"), ZonePlan(ZONE, rrsets), DeliveryOptions(1), no_guard)
     )
     assert {key: error.code for key, error in delivered.failed.items()} == {(busy, A): "contended"}
-    assert {from_text("a", ZONE), from_text("c", ZONE)} == {name for name, _ in server.rrsets}
+    assert {name for name, _ in server.rrsets} == {from_text("a", ZONE), from_text("c", ZONE)}
 
 
 @pytest.mark.safety
@@ -236,8 +236,8 @@ def test_name_below_a_foreign_delegation_does_not_block_others(transfers: bool, 
         put(server, rrset("sub", "NS", "ns.elsewhere.test."))
         rrsets = tuple(desired("192.0.2.1", name=name) for name in ("a", "www.sub", "z"))
         delivered = asyncio.run(deliver(client(server), ZonePlan(ZONE, rrsets), DeliveryOptions(1), no_guard))
-        assert [(from_text("www.sub", ZONE), "delegated")] == [
-            (name, error.code) for (name, _), error in delivered.failed.items()
+        assert [(name, error.code) for (name, _), error in delivered.failed.items()] == [
+            (from_text("www.sub", ZONE), "delegated")
         ]
         assert ["192.0.2.1"] == server.ask("a.example.org") == server.ask("z.example.org")
 
@@ -283,7 +283,7 @@ def test_too_large_rrset_does_not_block_others(knot: NameServer) -> None:
     huge = rrset("huge", "TXT", *(f'"{each:03}{"x" * 240}"' for each in range(300)))
     rrsets = [DesiredRRset(each.name, each.type, 5, each.rdatas, each.rdatas) for each in (*large, huge)]
     delivered = asyncio.run(deliver(client(knot), ZonePlan(ZONE, tuple(rrsets)), DeliveryOptions(1), no_guard))
-    assert [(huge.name, TXT)] == list(delivered.failed)
+    assert list(delivered.failed) == [(huge.name, TXT)]
     assert len(delivered.replaced) == 4
 
 

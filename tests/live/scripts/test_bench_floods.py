@@ -19,4 +19,4 @@ def test_each_flood_has_a_row() -> None:
     )
     assert done.returncode == 0
     assert done.stderr[-3000:] == ""
-    assert floods == re.findall(r"^\| (\S+) \| \d+% \|", done.stdout, re.MULTILINE)
+    assert re.findall(r"^\| (\S+) \| \d+% \|", done.stdout, re.MULTILINE) == floods

@@ -173,7 +173,7 @@ def test_etcd_cannot_delete_it(api: Api, key: str) -> None:
 
 def test_its_addresses_do_not_count_as_rrsets(api: Api) -> None:
     count = len(api.get(RRSETS).json()["items"])
-    assert count == api.get("/v1/zones/example.org").json()["rrsets"]
+    assert api.get("/v1/zones/example.org").json()["rrsets"] == count
     assert [zone["rrsets"] for zone in api.get("/v1/status").json()["zones"]] == [count]
 
 

@@ -385,7 +385,7 @@ def test_running_node_matches_openapi(tmp_path: Path) -> None:
                 assert answer.status_code == 404
                 continue
             if path in ("/v1/join", "/v1/join-tokens/{name}"):  # this node has no online CA, and so no tokens
-                assert (409 if path == "/v1/join" else 404) == answer.status_code
+                assert answer.status_code == (409 if path == "/v1/join" else 404)
                 continue
             assert answer.status_code == 200, (path, answer.text[:500])
             if path not in NO_JSON:

@@ -25,7 +25,7 @@ def test_import_and_undo(api: Api) -> None:
     api.call("POST", f"/v1/audit/{index}/undo", json={})
     request = newest(api)["request"]
     assert request["kind"] == "change.undone"
-    assert {"undone": str(index)} == request["data"]
+    assert request["data"] == {"undone": str(index)}
     assert len(api.get("/v1/audit?kind=change.undone").json()["items"]) == 1
 
 

@@ -63,10 +63,10 @@ def test_scopes(cluster: FakeCluster, scopes: tuple[str, ...], records: int, ser
     """A scope lets do what it names and no more; one that is not understood grants nothing."""
     api = with_token(cluster, *scopes)
     endpoint = "/v1/services/www.example.org/endpoints/192.0.2.77"
-    assert records == api.put(PATH, json=BODY, headers=bearer()).status_code
-    assert services == api.put(endpoint, headers=bearer()).status_code
+    assert api.put(PATH, json=BODY, headers=bearer()).status_code == records
+    assert api.put(endpoint, headers=bearer()).status_code == services
     readable = api.get("/v1/status", headers=bearer()).status_code
-    assert (403 if "owner=" in scopes[0] else 200) == readable
+    assert readable == (403 if "owner=" in scopes[0] else 200)
     if records == 403:
         detail = api.put(PATH, json=BODY, headers=bearer()).json()["detail"]
         assert detail.startswith("the token ci lacks the scope records:write")
@@ -212,7 +212,7 @@ def test_failed_logins_expire() -> None:
 )
 def test_local_hosts(host: str, local: bool) -> None:
     """Only addresses and localhost cannot be another site's DNS name."""
-    assert local == is_local_host(host)
+    assert is_local_host(host) == local
 
 
 def test_loopback_addresses() -> None:
@@ -231,7 +231,7 @@ def test_readers_see_no_secrets_of_checks(cluster: FakeCluster) -> None:
     body = {"zone": "example.org", "healthcheck": check, "endpoints": ["192.0.2.1"]}
     writer.put(url, json=body | {"healthcheck": check | {"url": "http://{}:80/hunter2"}}, headers=bearer())
     assert writer.put(url, json=body, headers=bearer()).status_code == 200
-    assert headers == writer.get(url, headers=bearer()).json()["definition"]["healthcheck"]["headers"]
+    assert writer.get(url, headers=bearer()).json()["definition"]["healthcheck"]["headers"] == headers
     reader = with_token(cluster, "read", "heartbeat")
     for path in (
         url,

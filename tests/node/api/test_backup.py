@@ -53,7 +53,7 @@ def test_requires_admin() -> None:
     api = Api(cluster, tokens=tokens, trusted_loopback=False)
     for scope, status in (("read", 403), ("write", 403), ("admin", 200)):
         response = api.get("/v1/backup", headers={"Authorization": f"Bearer {scope}"})
-        assert status == response.status_code
+        assert response.status_code == status
     assert api.get("/v1/backup").status_code == 401
 
 

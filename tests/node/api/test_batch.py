@@ -48,7 +48,7 @@ def test_one_entry(api: Api) -> None:
     assert answer.status_code == 200
     assert answer.json() == {"index": before + 1, "serial": None, "changed": True}
     state = api.cluster.state
-    assert before + 1 == state.index
+    assert state.index == before + 1
     assert isinstance(api.cluster.entries[-1].command, BatchCommand)
     assert state.services[from_text("a.fresh.test")].overrides[0][1].kind == "drain"
     assert api.get(RECORD.format("fresh.test", "www.fresh.test")).status_code == 200
@@ -81,9 +81,9 @@ def test_one_refusal_refuses_all(api: Api, bad: dict[str, Any], status: int, sai
     """The refusal of one operation is told with its place, and nothing of the others is done."""
     before = api.cluster.state
     answer = post(api, FRESH, FILLED, bad)
-    assert status == answer.status_code, answer.text
+    assert answer.status_code == status, answer.text
     assert said in answer.json()["detail"]
-    assert before.zones == api.cluster.state.zones
+    assert api.cluster.state.zones == before.zones
 
 
 def test_refused_operation_changes_nothing(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -107,8 +107,8 @@ def test_target_of_an_mx_goes_and_becomes_an_alias(api: Api) -> None:
     assert "shop.example.org MX: mail.example.org. has no address" in deleted.headers["Qdns-Warning"]
     text = "mail.example.org. is an alias (RFC 2181 section 10.3)"
     warnings = [f"shop.example.org MX: {text}", f"example.net MX: {text}"]
-    assert warnings == put(api, "mail.", "CNAME", "www", query="?dry_run=true")
-    assert warnings == put(api, "mail.", "CNAME", "www")
+    assert put(api, "mail.", "CNAME", "www", query="?dry_run=true") == warnings
+    assert put(api, "mail.", "CNAME", "www") == warnings
     assert warnings[:1] == put(api, "shop.", "MX", "20 mail")
     assert warnings[1] in checked(api, "example.net")
     assert f"Error: {text}" in api.get("/zones/example.org").text
@@ -158,4 +158,4 @@ def test_write_says_if_dns_lacks_it(api: Api, monkeypatch: pytest.MonkeyPatch, i
     monkeypatch.setattr(api.context.cluster, "wait_applied", AsyncMock(return_value=is_answered))
     response = api.put("/v1/zones/example.org/rrsets/new.example.org/A", json={"rdatas": ["192.0.2.9"]})
     assert response.status_code == 200
-    assert is_answered != ("still gives the old answers" in response.headers.get("Qdns-Warning", ""))
+    assert ("still gives the old answers" in response.headers.get("Qdns-Warning", "")) != is_answered

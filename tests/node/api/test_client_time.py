@@ -294,7 +294,7 @@ def test_a_request_that_has_waited_may_gain_rights(
         return Response()
 
     replace_listing(monkeypatch, change_token)
-    assert status == api.get(RRSETS, headers=SHOP).status_code
+    assert api.get(RRSETS, headers=SHOP).status_code == status
 
 
 @pytest.mark.parametrize("query", ["", "?index=0"])
@@ -356,8 +356,8 @@ def test_calls_into_the_main_loop_return_raise_and_end_with_their_caller() -> No
 
     async def serve(main_loop: MainLoop, main_thread: int) -> None:
         assert threading.get_ident() != main_thread
-        assert main_thread == await main_loop.run(name_thread())
-        assert main_thread == main_loop.call(threading.get_ident)
+        assert await main_loop.run(name_thread()) == main_thread
+        assert main_loop.call(threading.get_ident) == main_thread
         with pytest.raises(KeyError):
             await main_loop.run(fail())
         hanging = asyncio.create_task(main_loop.run(hang()))

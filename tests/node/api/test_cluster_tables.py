@@ -98,7 +98,7 @@ def test_powerdns_tsigkeys(cluster: FakeCluster) -> None:
     assert api.put(f"{path}/dyn.", json={"key": secret}).status_code == 200
     assert base64.b64decode(secret) == node.dns.settings.respond.keys[from_text("dyn")].secret
     rows = api.get("/v1/tsig").json()["items"]
-    assert [(KEY["grant"], True), ([], False)] == [(row["grant"], row["transfer"]) for row in rows]
+    assert [(row["grant"], row["transfer"]) for row in rows] == [(KEY["grant"], True), ([], False)]
     zone = {"name": "far.test.", "kind": "Slave", "masters": ["192.0.2.1"], "slave_tsig_key_ids": ["new."]}
     assert zone.items() <= api.call("POST", "/api/v1/servers/localhost/zones", json=zone).json().items()
     assert "uses this key" in api.call("DELETE", f"{path}/new.").text
@@ -153,7 +153,7 @@ def test_receiver(cluster: FakeCluster) -> None:
     }
     assert api.put("/v1/notify/ops", json=hook).status_code == 200
     (receiver,) = node.notifier.settings.receivers.values()
-    assert Webhook("https://hooks.example.net/hidden", b"hidden") == receiver.channel
+    assert receiver.channel == Webhook("https://hooks.example.net/hidden", b"hidden")
     assert receiver.subscription.severity == "critical"
     listed = api.get("/v1/notify")
     events = api.get("/v1/events")
@@ -196,10 +196,10 @@ def test_push_target(cluster: FakeCluster) -> None:
     assert api.put("/v1/push/far", json=target, headers={"If-None-Match": "*"}).status_code == 200
     assert api.put("/v1/push/far", json=target, headers={"If-None-Match": "*"}).status_code == 412
     tokens = {("far", "powerdns", "https://ns.test"): "hidden"}
-    assert tokens == node.pusher.settings.tokens
+    assert node.pusher.settings.tokens == tokens
     without_token = {**target, "token": None, "records": "all"}
     assert api.put("/v1/push/far", json=without_token).status_code == 200
-    assert tokens == node.pusher.settings.tokens
+    assert node.pusher.settings.tokens == tokens
     refused = api.put("/v1/push/far", json={**without_token, "url": "https://evil.test"})
     assert refused.status_code == 422
     assert refused.json()["errors"][0]["pointer"] == "/token"
@@ -328,7 +328,7 @@ def test_the_file_has_priority(cluster: FakeCluster) -> None:
     assert refused.status_code == 409
     assert "in the configuration file" in refused.json()["detail"]
     assert Node(cluster).api(cluster).put("/v1/tsig/dyn", json=KEY).status_code == 200
-    assert own == node.pusher.settings.tsig["dyn"]
+    assert node.pusher.settings.tsig["dyn"] == own
 
 
 def test_node_without_the_secret(cluster: FakeCluster) -> None:

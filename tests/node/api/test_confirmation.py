@@ -57,7 +57,7 @@ def test_api_refuses_sessions(api: Api, method: str, path: str, body: Any) -> No
         refused = api.call(method, path, json=body, headers=bearer(session))
         assert refused.status_code == 403, refused.text
         assert "this action needs confirmation" in refused.text, refused.text
-        assert index == api.cluster.state.index
+        assert api.cluster.state.index == index
 
 
 def test_confirmation_counts_for_one_request(api: Api) -> None:
@@ -164,7 +164,7 @@ def test_check_does_not_carry_secrets_away(api: Api, check: object, address: str
     headers = bearer(session_of(api))
     body = {"healthcheck": check, "endpoints": [{"address": address}]}
     response = api.put(path, json=body, headers=headers)
-    assert status == response.status_code, response.text
+    assert response.status_code == status, response.text
     assert api.put(path, json=body, headers=headers | {"Qdns-Confirmation": PASSWORD}).status_code == 200
     assert api.put(path, json=body | {"ttl": 77}, headers=headers).status_code == 200
 

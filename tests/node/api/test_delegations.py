@@ -200,7 +200,7 @@ def test_address_behind_nat_is_dead_only_after_it_has_answered(api: Api, interne
     for running, count in (({PARENT}, 0), ({PARENT, OTHER}, 0), ({PARENT}, 1)):
         internet.running = running
         internet.check()
-        assert count == len(problems(api))
+        assert len(problems(api)) == count
 
 
 def test_zones_take_turns_and_internal_ones_are_not_asked_for(api: Api, internet: Internet) -> None:
@@ -209,7 +209,7 @@ def test_zones_take_turns_and_internal_ones_are_not_asked_for(api: Api, internet
     for count in (8, 2, 0):
         internet.asked.clear()
         internet.check(after_s=5)
-        assert count == len(internet.asked)
+        assert len(internet.asked) == count
     assert delegation(api, "a.internal") == ("internal", "none")
 
 
@@ -242,7 +242,7 @@ def test_client_cannot_displace_the_problem_of_a_default_name_server(api: Api) -
 
 @pytest.mark.parametrize(("name", "follows"), [("ns1.first.com", True), ("router.first.com", False)])
 def test_writable_record_follows_only_as_a_default_name_server(api: Api, name: str, follows: bool) -> None:
-    assert follows == may_follow(api.cluster.state, from_text("first.com"), from_text(name), lambda _name: True)
+    assert may_follow(api.cluster.state, from_text("first.com"), from_text(name), lambda _name: True) == follows
 
 
 def test_malformed_referral_does_not_end_the_checks(
@@ -357,7 +357,7 @@ def test_naming_another_zone_does_not_hide_the_customer(api: Api) -> None:
 )
 def test_only_rights_to_the_name_servers_end_the_default(api: Api, scope: str, is_default: bool) -> None:
     add_client(api, scope)
-    assert is_default == (create(api, "second.com") == SERVERS)
+    assert (create(api, "second.com") == SERVERS) == is_default
 
 
 def test_tenant_cannot_degrade_the_cluster(api: Api, internet: Internet) -> None:
@@ -395,7 +395,7 @@ def test_single_name_server(api: Api, nodes: list[str], zone: str, warns: bool) 
     set_nodes(api, *nodes)
     create(api, zone, nameservers=SERVERS[:1])
     for path in (f"/zones/{zone}", f"/v1/zones/{zone}/check"):
-        assert warns == ("only one name server" in api.get(path).text)
+        assert ("only one name server" in api.get(path).text) == warns
 
 
 def test_server_that_ignores_one_zone_is_not_dead_for_the_others(
@@ -413,7 +413,7 @@ def test_server_that_ignores_one_zone_is_not_dead_for_the_others(
     for zone in zones:
         create(api, zone, nameservers=["ns.other.net"])
     internet.check()
-    assert [{OTHER}, set()] == [set(api.context.delegations.views[from_text(zone)].dead) for zone in zones]
+    assert [set(api.context.delegations.views[from_text(zone)].dead) for zone in zones] == [{OTHER}, set()]
 
 
 def test_glue_is_checked_as_soon_as_a_node_has_moved(api: Api, internet: Internet) -> None:
@@ -470,7 +470,7 @@ def test_new_address_that_refuses_is_reported_at_once(
     internet.check(after_s=5)
     (problem,) = problems(api)
     assert f"ns2.first.com of first.com refuses queries at {address}" in problem
-    assert ("lame" if internet.glue else "missing") == delegation(api, "first.com")[0]
+    assert delegation(api, "first.com")[0] == ("lame" if internet.glue else "missing")
 
 
 @pytest.mark.parametrize("has_server", [False, True])
@@ -603,7 +603,7 @@ def test_requests_cannot_flood_other_servers(
     for wait_s, is_asked in ((30.0, True), (0.2, False)):
         internet.asked.clear()
         api.context.delegations.recheck(api.cluster.state, api.cluster.state.zones, wait_s)
-        assert is_asked == bool(internet.asked)
+        assert bool(internet.asked) == is_asked
 
 
 @pytest.mark.usefixtures("main_loop")
@@ -666,7 +666,7 @@ def test_ds_is_checked_as_soon_as_the_keys_change(api: Api, internet: Internet, 
     internet.running = {PARENT} if parent_answers else set()
     for after_s in (5, delegation_checks.INTERVAL_S):
         internet.check(after_s)
-        assert parent_answers == ("resolvers refuse signed.com" in api.get("/v1/status").text)
+        assert ("resolvers refuse signed.com" in api.get("/v1/status").text) == parent_answers
 
 
 @pytest.mark.parametrize(

@@ -107,7 +107,7 @@ def test_undo_after_a_later_change(
     index = write(api, *after)
     write(api, *later)
     api.call("POST", f"/v1/audit/{index}/undo", json={})
-    assert undone == stored(api)
+    assert stored(api) == undone
 
 
 def test_plan_and_audit_show_them(api: Api) -> None:

@@ -34,9 +34,9 @@ def test_one_entry(api: Api) -> None:
     index = api.cluster.state.index
     found = api.get(f"/v1/events/{index}").json()
     kinds = ["vote.cast", "verdict.changed", "service.records_changed", "zone.changed"]
-    assert kinds == [each["kind"] for each in found["events"]]
+    assert [each["kind"] for each in found["events"]] == kinds
     assert found["records"][0]["removed"] == ["www.example.org. 5 A 192.0.2.10"]
-    assert found == api.get(f"/v1/events/{index}.2").json()
+    assert api.get(f"/v1/events/{index}.2").json() == found
     assert api.get("/v1/events/99").status_code == 404
     assert api.get("/v1/events/x").status_code == 400
     state = api.cluster.state

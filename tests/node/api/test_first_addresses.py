@@ -51,7 +51,7 @@ def test_first_commit_has_the_addresses(api: Api, cluster: FakeCluster, resolver
     response = api.call("POST", "/v1/batch", json={"operations": operations})
     assert response.status_code == 200
     assert LB not in response.headers.get("Qdns-Warning", "")
-    assert (bytes([192, 0, 2, 1]),) == cluster.state.zones[ZONE].get(APP, A).rdatas
+    assert cluster.state.zones[ZONE].get(APP, A).rdatas == (bytes([192, 0, 2, 1]),)
     assert addresses_of(cluster.state.services[WWW], LB) == ("192.0.2.1",)
     assert api.put(APP_PATH, json=body(LB, "cdn.test")).is_success
     assert addresses_of(cluster.state.services[APP], "cdn.test") == ("192.0.2.2",)
@@ -131,7 +131,7 @@ def test_service_that_replaces_an_alias_has_addresses_at_once(
     assert api.put(f"{APP_PATH}?replace_records=true", json=body()).is_success
     assert APP in cluster.state.services
     assert APP not in cluster.state.aliases
-    assert (bytes([192, 0, 2, 1]),) == cluster.state.zones[ZONE].get(APP, A).rdatas
+    assert cluster.state.zones[ZONE].get(APP, A).rdatas == (bytes([192, 0, 2, 1]),)
 
 
 def test_name_without_address_gives_a_warning(api: Api, cluster: FakeCluster, resolver: StubResolver) -> None:
@@ -160,10 +160,10 @@ def test_records_are_not_replaced_by_nothing(
     refused = api.put(f"{APP_PATH}?replace_records=true", json=body(LB))
     assert refused.status_code == 409
     assert "the current addresses would be lost" in refused.text
-    assert (bytes([192, 0, 2, 7]),) == cluster.state.zones[ZONE].get(APP, A).rdatas
+    assert cluster.state.zones[ZONE].get(APP, A).rdatas == (bytes([192, 0, 2, 7]),)
     resolver.put(LB, "192.0.2.1")
     assert api.put(f"{APP_PATH}?replace_records=true", json=body(LB)).is_success
-    assert (bytes([192, 0, 2, 1]),) == cluster.state.zones[ZONE].get(APP, A).rdatas
+    assert cluster.state.zones[ZONE].get(APP, A).rdatas == (bytes([192, 0, 2, 1]),)
 
 
 @pytest.mark.parametrize("answer", ["addresses", "cname"])
@@ -215,7 +215,7 @@ def test_deletion_of_a_target_gives_a_warning(api: Api, cluster: FakeCluster, is
     response = api.call("DELETE", WWW_PATH, headers=bearer("qdns_tenant_1") if is_limited else {})
     assert response.is_success
     warning = response.headers.get("Qdns-Warning", "")
-    assert is_limited != ("app.example.org points to www.example.org: it does not exist" in warning)
+    assert ("app.example.org points to www.example.org: it does not exist" in warning) != is_limited
 
 
 def test_endpoint_with_a_port_is_explained(api: Api) -> None:

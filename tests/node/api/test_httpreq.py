@@ -44,7 +44,7 @@ def test_refusals(api: Api) -> None:
     assert post(api, "present", value="") == 422
     assert post(api, "present", value="\u00fc" * 200) == 422
     assert post(api, "present", fqdn="a..b") == 422
-    assert index == api.cluster.state.index
+    assert api.cluster.state.index == index
 
 
 @pytest.mark.parametrize(
@@ -56,7 +56,7 @@ def test_token_as_password(cluster: FakeCluster, credentials: bytes, status: int
     token = Token("lego", hashlib.sha256(b"qdns_acme").hexdigest(), ("acme zone=example.org",))
     api = Api(cluster, tokens=(token,))
     basic = {"Authorization": f"Basic {base64.b64encode(credentials).decode()}"}
-    assert status == post(api, "present", **basic)
+    assert post(api, "present", **basic) == status
     if status == 200:
         assert post(api, "present", fqdn="www.example.org.", **basic) == 403
     assert post(api, "present", Authorization="Basic not-base64!") == 401

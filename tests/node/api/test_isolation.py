@@ -111,10 +111,10 @@ def test_zones_of_others_stay_unchanged(sent: list[TenantRequest]) -> None:
     before = seen_by_others(cluster.state)
     for request in sent:
         cluster.send(request)
-        assert before == seen_by_others(cluster.state), request
+        assert seen_by_others(cluster.state) == before, request
     for _ in range(2):
         cluster.pass_time()
-        assert before == seen_by_others(cluster.state)
+        assert seen_by_others(cluster.state) == before
     assert with_usage(cluster.state).usage == cluster.state.usage, "a node with a snapshot would disagree"
 
 
@@ -189,7 +189,7 @@ def test_a_new_zone_takes_only_unused_names(name: str, type_: str, value: str, *
     """The last case delegates the name to the cluster's own name server."""
     cluster = TenantCluster()
     accept(cluster, put_records("corp.test", name, type_, value))
-    assert is_free == cluster.send(put_zone("new.corp.test"))
+    assert cluster.send(put_zone("new.corp.test")) == is_free
     accept(cluster, PutZone(from_text("new.corp.test"), SETTINGS))
     assert cluster.send(put_zone("new.corp.test"))
 
@@ -235,7 +235,7 @@ def test_an_administrator_allows_a_member_inside_another_zone() -> None:
     primaries = cluster.state.secondary_zones[catalog].spec.primaries
     accept(cluster, secondary_zones.SECONDARY_ZONE.put(SecondaryZone(from_text(members[0]), primaries)))
     assert cluster.send(catalog_transfer(*members))
-    assert [members[0]] == [format_name(name) for name in followed_members(cluster.state, catalog)]
+    assert [format_name(name) for name in followed_members(cluster.state, catalog)] == [members[0]]
 
 
 # --- shared stores ----------------------------------------------------------------------------------
@@ -271,7 +271,7 @@ def test_a_client_drops_only_its_own_idempotency_keys(monkeypatch: pytest.Monkey
     first = write("alice", "key")
     for number in range(20):
         write("mallory", f"key {number}")
-    assert first == write("alice", "key")
+    assert write("alice", "key") == first
     assert len(cluster.state.client_requests.rows) <= 6
 
 

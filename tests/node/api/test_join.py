@@ -100,7 +100,7 @@ def test_refusal_costs_no_log_entry(voter: Api, changes: dict[str, Any], status:
     response = join(voter, **changes)
     assert response.status_code == status, response.text
     assert detail in response.json()["detail"], response.text
-    assert index == voter.cluster.state.index
+    assert voter.cluster.state.index == index
 
 
 def test_responses_match_openapi(voter: Api) -> None:
@@ -148,7 +148,7 @@ def test_copy_of_the_configuration_has_the_same_values() -> None:
         "empty": [],
         "mixed": [1, {"y": 2}],
     }
-    assert tables == tomli.loads(toml_document(tables))
+    assert tomli.loads(toml_document(tables)) == tables
 
 
 def test_node_that_has_joined_never_creates_a_cluster(config: Config) -> None:
@@ -162,14 +162,14 @@ def test_holder_of_a_token_cannot_flood_the_log(voter: Api) -> None:
     index = voter.cluster.state.index
     statuses = [join(voter, name="ns1").status_code for _ in range(JOINS_PER_MINUTE_MAX + 1)]
     assert statuses == [409] * JOINS_PER_MINUTE_MAX + [429]
-    assert index + JOINS_PER_MINUTE_MAX == voter.cluster.state.index
+    assert voter.cluster.state.index == index + JOINS_PER_MINUTE_MAX
 
 
 def test_strangers_see_only_the_certificates_in_the_file_of_the_ca(voter: Api, config: Config) -> None:
     ca = config.base / "tls/ca.pem"
     certificate = ca.read_text()
     ca.write_text(f"# für alle\n{certificate}{(config.base / 'tls/ca.key').read_text()}")
-    assert certificate == voter.get("/v1/join").json()["ca"]
+    assert voter.get("/v1/join").json()["ca"] == certificate
 
 
 def test_own_keys_are_not_sent_if_their_paths_have_no_placeholder(config: Config) -> None:
@@ -246,7 +246,7 @@ def test_replica_cannot_choose_the_host_of_its_certificate(
             f"--address {granted}" if "address" in token else f"qdns {command} {host}"
         )
     certificate = join_replica(voter, granted).json()["api_certificate"]
-    assert (granted,) == hosts_in(x509.load_pem_x509_certificate(certificate.encode()))
+    assert hosts_in(x509.load_pem_x509_certificate(certificate.encode())) == (granted,)
 
 
 def is_valid_for(host: str, ca: Path, pair: Path) -> bool:

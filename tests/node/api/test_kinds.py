@@ -37,7 +37,7 @@ def test_list_and_get(api: Any, kind: Kind[Any]) -> None:
     assert missing.json()["hint"] == kind.list_command
     api.cluster.do(put(kind, EXAMPLES[kind.name].spec))
     shown = api.get(path, headers=headers)
-    assert f'"{api.cluster.state.index}"' == shown.headers["ETag"]
+    assert shown.headers["ETag"] == f'"{api.cluster.state.index}"'
     listed = api.get(f"{kind.path}?fields=index", headers=headers).json()["items"]
     assert {"index": shown.json()["index"]} in listed
 
@@ -49,7 +49,7 @@ def test_put_and_delete(api: Any, kind: Kind[Any]) -> None:
     key = kind.key(example.spec)
     for spec in (example.spec, example.other_spec):
         assert api.put(path, json=to_data(spec)).json()["changed"]
-        assert spec == kind.find(api.cluster.state, key)
+        assert kind.find(api.cluster.state, key) == spec
         assert hide_secrets(kind.spec, to_data(spec)).items() <= api.get(path).json().items()
 
     body = to_data(example.spec)
@@ -83,7 +83,7 @@ def test_refusal_without_the_scope(api: Any, name: str) -> None:
     assert {"GET", "PUT"} <= {route.method for route in routes}
     for route in routes:
         is_read = route.method == "GET"
-        assert (kind.read_scope if is_read else kind.write_scope) == route.scope
+        assert route.scope == (kind.read_scope if is_read else kind.write_scope)
         path = re.sub(r"\{\w+\}", "example", route.pattern)
         response = api.call(route.method, path, headers=reader if is_read else writer)
         assert response.status_code == 403
@@ -95,7 +95,7 @@ def test_hashes_are_not_shown(api: Any) -> None:
     headers = log_in(api, "admin")
     password = "$argon2id$v=19$m=19456,t=2,p=1$c2FsdHNhbHRzYWx0c2FsdA$" + "A" * 43
     api.cluster.do(PutUser("alice", ("read",), password))
-    assert password == api.cluster.state.users["alice"].password
+    assert api.cluster.state.users["alice"].password == password
     digest = api.cluster.state.tokens["admin"].spec.sha256
     for path in ("/v1/users", "/v1/users/alice", "/v1/tokens", "/v1/tokens/admin"):
         response = api.get(path, headers=headers)

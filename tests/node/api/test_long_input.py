@@ -274,7 +274,7 @@ def test_long_words_in_records_reach_no_expensive_function(api: Api, kind: str) 
         assert api.put(FILE, content=line.format(value), headers=bearer(SECRET)).status_code == 422, line
     rrset = "/v1/zones/example.org/rrsets/a.example.org/CNAME"
     assert api.put(rrset, json={"rdatas": [value]}, headers=bearer(SECRET)).status_code == 422
-    assert index == api.cluster.state.index
+    assert api.cluster.state.index == index
 
 
 @pytest.mark.parametrize("data", ["${" * 250_000, "${0,255}" * 100], ids=["line", "record"])
@@ -384,7 +384,7 @@ def test_only_imports_of_limited_clients_have_a_time_limit(api: Api, monkeypatch
 def test_long_host_in_a_header_is_not_normalized(api: Api, header: str, status: int) -> None:
     url = f"http://{long_value('combining marks', 3_000)}"
     response = api.call("POST", "/login", data={"token": SECRET}, headers={header: url.encode()})
-    assert status == response.status_code
+    assert response.status_code == status
 
 
 def test_long_host_in_a_url_is_not_normalized() -> None:

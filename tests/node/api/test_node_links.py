@@ -37,7 +37,7 @@ from tests.support.api.tokens import SECRET, digest_of
 )
 def test_origins(url: str, origin: str | None) -> None:
     """What is no plain address of a node gets into no policy and no link."""
-    assert origin == origin_of(url)
+    assert origin_of(url) == origin
 
 
 def found(cluster: FakeCluster, *, is_tls: bool, **urls: str) -> Any:

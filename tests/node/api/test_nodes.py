@@ -61,7 +61,7 @@ def test_add_node(cluster: FakeCluster) -> None:
     assert more["raft"] == "192.0.2.4:7300"
     assert more["role"] == "replica"
     assert more["reason"] == "edge"
-    assert Member("ns4", api="https://192.0.2.4:7380", site="ams") == more["member"]
+    assert more["member"] == Member("ns4", api="https://192.0.2.4:7380", site="ams")
 
 
 @pytest.mark.parametrize(

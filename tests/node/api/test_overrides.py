@@ -128,9 +128,9 @@ def test_bad_patterns(api: Api, body: Any, status: int, sentence: str) -> None:
     """What means nothing is refused, and nothing changes."""
     index = api.cluster.state.index
     refused = api.call("POST", "/v1/overrides", json=body)
-    assert status == refused.status_code
+    assert refused.status_code == status
     assert sentence in refused.json()["detail"]
-    assert index == api.cluster.state.index
+    assert api.cluster.state.index == index
 
 
 def test_automation_does_not_replace_person(api: Api) -> None:
@@ -261,7 +261,7 @@ def test_scope(api: Api, scope: str, status: int) -> None:
     api.context.file.tokens = (Token("ops", digest, (scope,)),)
     api.context = replace(api.context, trusted_loopback=False)
     headers = {"Authorization": "Bearer abc"}
-    assert status == api.put(f"{WWW}/endpoints/{ONE}/drain", headers=headers).status_code
+    assert api.put(f"{WWW}/endpoints/{ONE}/drain", headers=headers).status_code == status
     if scope == "endpoints:operate":
         assert api.call("DELETE", WWW, headers=headers).status_code == 403
 
@@ -289,7 +289,7 @@ def test_endpoint_patterns(pattern: str, meant: str) -> None:
         "3": Endpoint("192.0.2.3", site="FRA"),
         "6": Endpoint("2001:db8::1"),
     }
-    assert list(meant) == [key for key, each in endpoints.items() if matches_endpoint(each, pattern)]
+    assert [key for key, each in endpoints.items() if matches_endpoint(each, pattern)] == list(meant)
 
 
 def test_answer_ignores_later_writes(api: Api) -> None:

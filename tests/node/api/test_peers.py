@@ -63,7 +63,7 @@ def test_certificate_is_verified(host: str, has_ca: bool, is_accepted: bool, tmp
     authority.issue_cert(host).configure_cert(tls)
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
     answer = ask(ROW, tls, str(tmp_path / "ca.pem") if has_ca else None)
-    assert ({"name": "ns2"} if is_accepted else None) == answer.row
+    assert answer.row == ({"name": "ns2"} if is_accepted else None)
 
 
 def test_name_does_not_resolve(monkeypatch: pytest.MonkeyPatch) -> None:

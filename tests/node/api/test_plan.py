@@ -36,9 +36,9 @@ def test_plan_and_apply(api: Api) -> None:
         "after": {"ttl": 60, "rdatas": ["192.0.2.1"], "disabled": False},
         "text": "60 192.0.2.1",
     }
-    assert [change] == planned["changes"]
-    assert before.index == planned["index"]
-    assert before == api.cluster.state
+    assert planned["changes"] == [change]
+    assert planned["index"] == before.index
+    assert api.cluster.state == before
     applied = post(api, "/v1/apply", plan=planned["plan"])
     assert applied.status_code == 200
     assert applied.json()["changed"] is True
@@ -126,7 +126,7 @@ def test_a_large_change_takes_effect_with_the_last_entry(api: Api) -> None:
     assert len(entries) > 4
     state = api.cluster.state
     changed = [event for event in state.events.values() if event.subject in ("old.test.", "new.test.")][1:]
-    assert {state.index} == {event.index for event in changed}
+    assert {event.index for event in changed} == {state.index}
     assert post(api, "/v1/plan", desired).json()["changes"] == []
 
 

@@ -31,4 +31,4 @@ def test_refusals(api: Api) -> None:
         ("/v1/probe-history?service=no.example.org", 404),
         ("/v1/probe-history?service=www.example.org&span=2h", 400),
     ):
-        assert status == api.get(path).status_code
+        assert api.get(path).status_code == status

@@ -53,7 +53,7 @@ def test_diff(far):
     reply = Api(far, pusher__diff=diff).get("/v1/push/far/diff").json()
     change = {"zone": "example.org", "name": "www.example.org", "type": "A", "before": None}
     assert reply["changes"] == [change | {"after": {"ttl": 60, "records": ["192.0.2.1"]}, "problem": ""}]
-    assert before == far.state.index
+    assert far.state.index == before
 
 
 def test_diff_has_other_addresses(far):
@@ -89,4 +89,4 @@ def test_diff_says_what_is_left_out(cluster, apex_ns: bool, note: str) -> None:
     api = Api(cluster, pusher__diff=diff)
     assert note in api.get("/v1/push/far/diff").json()["note"]
     assert note in api.get("/settings/push/far/diff").text
-    assert apex_ns == api.get("/v1/push/far").json()["apex_ns"]
+    assert api.get("/v1/push/far").json()["apex_ns"] == apex_ns

@@ -124,7 +124,7 @@ def test_unknown_parameters(api: Api, pattern: str) -> None:
     refused = api.get(f"{path}vredict=down")
     assert refused.status_code == 400
     assert refused.json()["code"] == "bad_request"
-    assert LISTS[pattern] == refused.json()["detail"].partition("use one of: ")[2].split(", ")
+    assert refused.json()["detail"].partition("use one of: ")[2].split(", ") == LISTS[pattern]
     assert api.get(f"{path}min_index=1&consistency=leader&limit=5").status_code == 200
 
 
@@ -151,7 +151,7 @@ def test_openapi_lists_parameters(api: Api) -> None:
     paths = api.get("/openapi.json").json()["paths"]
     for pattern, known in LISTS.items():
         assert {"min_index", "consistency", "index", "wait"} < set(known)
-        assert known == [each["name"] for each in paths[pattern]["get"]["parameters"] if each["in"] == "query"]
+        assert [each["name"] for each in paths[pattern]["get"]["parameters"] if each["in"] == "query"] == known
 
 
 @pytest.mark.parametrize("path", ["/v1/zones", "/v1/services", "/v1/zones/example.org/rrsets"])
@@ -179,7 +179,7 @@ def test_patterns_are_not_cached(api: Api, path: str) -> None:
     """Whoever asks by ever new patterns fills no cache of the process with them."""
     before = fnmatch._compile_pattern.cache_info().misses  # type: ignore[attr-defined]
     assert api.get(path % f"*never-asked-before-{len(path)}*").status_code == 200
-    assert before == fnmatch._compile_pattern.cache_info().misses  # type: ignore[attr-defined]
+    assert fnmatch._compile_pattern.cache_info().misses == before  # type: ignore[attr-defined]
 
 
 @pytest.mark.parametrize("name", ["dry-run", "dryRun", "DRY_RUN"])

@@ -61,15 +61,15 @@ def test_zone_quota(api: Api, method: str, path: str, options: dict[str, Any]) -
     assert api.put(quota, json={"records": 1}, headers=token("admin")).status_code == 200
     refused = api.call(method, path, headers=token("tenant"), **options)
     status = 503 if "external-dns" in path else 403
-    assert status == refused.status_code
-    assert before == api.cluster.state.zones[ZONE]
+    assert refused.status_code == status
+    assert api.cluster.state.zones[ZONE] == before
     assert "but its quota is 1; an administrator can raise it" in refused.text
     assert api.put(quota, json={"records": 99}, headers=token("tenant")).status_code == 403
     api.put(quota, json={"records": 99}, headers=token("admin"))
     assert api.call(method, path, headers=token("tenant"), **options).is_success
     shown = api.get("/v1/zones/example.org", headers=token("tenant")).json()
     assert shown["quota"]["records"] == 99
-    assert before.record_count + 1 == shown["usage"]["records"]
+    assert shown["usage"]["records"] == before.record_count + 1
 
 
 def send_many(api: Api, name: str, method: str, path: str, options: dict[str, Any]) -> list[httpx.Response]:

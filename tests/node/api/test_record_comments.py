@@ -133,7 +133,7 @@ def test_comment_of_a_powerdns_client_belongs_to_the_rrset(api: Api) -> None:
         change("PRUNE", NAME, "TXT", '"b"'),
     ):
         assert patch(api, step).status_code == 204
-        assert written == powerdns_comments(api)
+        assert powerdns_comments(api) == written
 
 
 def test_powerdns_client_removes_a_record_and_sends_all_comments_back(api: Api) -> None:

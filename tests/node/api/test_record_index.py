@@ -38,7 +38,7 @@ def search(
 def test_numbers_are_sorted_by_value_and_subdomains_stay_together(cluster: FakeCluster) -> None:
     names = ["app", "app2", "app02", "x.app2", "app10", "app10a", "b"]
     cluster.do(ChangeZone(ZONE, tuple(put(name, "MX", "1 .") for name in reversed(names))))
-    assert names == [name for name, _ in search(RecordIndexes(), cluster, type_=MX)]
+    assert [name for name, _ in search(RecordIndexes(), cluster, type_=MX)] == names
 
 
 @pytest.mark.parametrize(
@@ -60,7 +60,7 @@ def test_filter(cluster: FakeCluster, text: str, names: list[str]) -> None:
         put("webmail2", "A", "192.0.2.9", comment="Rack\n7"),
     )
     cluster.do(ChangeZone(ZONE, changes))
-    assert names == [name for name, _ in search(RecordIndexes(), cluster, text)]
+    assert [name for name, _ in search(RecordIndexes(), cluster, text)] == names
 
 
 @pytest.mark.parametrize(
@@ -83,8 +83,8 @@ def test_filter(cluster: FakeCluster, text: str, names: list[str]) -> None:
 def test_shown_data_can_be_typed_again(type_text: str, written: str, shown: str) -> None:
     type_ = type_from_text(type_text)
     rdata = rdata_from_text(type_, written, ZONE)
-    assert shown == data_text(type_, rdata)
-    assert rdata == rdata_from_input(type_, shown, ZONE)
+    assert data_text(type_, rdata) == shown
+    assert rdata_from_input(type_, shown, ZONE) == rdata
 
 
 def test_changes_give_the_same_as_a_new_index(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -117,7 +117,7 @@ def test_a_zone_that_was_created_again_is_read_again(cluster: FakeCluster) -> No
         cluster.do(PutZone(apex, SETTINGS, rrsets))
         listing = indexes.list_records(apex, lambda: cluster.state)
         assert listing is not None
-        assert count == listing.search("", A).count
+        assert listing.search("", A).count == count
         cluster.do(DeleteZone(apex))
     assert indexes.list_records(apex, lambda: cluster.state) is None
 

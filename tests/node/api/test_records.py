@@ -80,7 +80,7 @@ def test_move_of_an_address(api: Api) -> None:
     undo(api, lowered)
     assert records(api) == ["60 192.0.2.81 192.0.2.90", "60 192.0.2.81", "60 192.0.2.81"]
     undo(api, moved)
-    assert first == records(api)
+    assert records(api) == first
     assert api.get("/v1/zones/-/rrsets/www.customer1.test/A").json()["comment"] == "rack 4"
 
 
@@ -248,7 +248,7 @@ def test_large_changes_take_effect_at_once(api: Api, monkeypatch: pytest.MonkeyP
     assert changed_zones[-1] == 3
     assert records(api)[2] == "60 192.0.2.81"
     undo(api, index)
-    assert first == records(api)
+    assert records(api) == first
 
 
 def test_outdated_plan_and_scopes(cluster: FakeCluster, api: Api) -> None:
@@ -270,7 +270,7 @@ def test_change_and_undo_in_the_browser(api: Api) -> None:
     preview = send(api, "/records", **MOVE)
     assert "3 changes" in text(preview.text)
     assert "added: www.customer1.test A 60 192.0.2.81" in text(preview.text)
-    assert first == records(api)
+    assert records(api) == first
     done = api.call("POST", "/records", data=hidden(preview))
     assert records(api)[1] == "60 192.0.2.81"
     event = api.get(done.headers["location"])
@@ -278,7 +278,7 @@ def test_change_and_undo_in_the_browser(api: Api) -> None:
     back = api.get(path)
     assert "removed: www.customer1.test A 60 192.0.2.81" in text(back.text)
     api.call("POST", path, data=hidden(back))
-    assert first == records(api)
+    assert records(api) == first
 
 
 @pytest.mark.parametrize(

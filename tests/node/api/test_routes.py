@@ -67,7 +67,7 @@ def test_key_reused(path: str, options: dict[str, Any], api: Api, cluster: FakeC
     refused = api.put(path, **(options | {"headers": options.get("headers", {}) | KEY}))
     assert refused.status_code == 422
     assert refused.json()["code"] == "key_reused"
-    assert before == serial(cluster)
+    assert serial(cluster) == before
 
 
 def test_repeated_deletion(api: Api, cluster: FakeCluster) -> None:
@@ -150,7 +150,7 @@ def test_refusal_blocks_delayed_attempt(api: Api, cluster: FakeCluster) -> None:
     before = cluster.state.zones[from_text("new.test")]
     cluster.do(on_its_way["command"], request_id=on_its_way["request_id"])
     assert before is cluster.state.zones[from_text("new.test")]
-    assert (DeleteRRset,) == tuple(type(each) for each in on_its_way["command"].changes)
+    assert tuple(type(each) for each in on_its_way["command"].changes) == (DeleteRRset,)
 
 
 def test_keys_belong_to_tokens(cluster: FakeCluster) -> None:
@@ -177,7 +177,7 @@ def test_invalid_keys(text: str, api: Api, cluster: FakeCluster) -> None:
     refused = api.put(RECORD, json=BODY, headers={"Idempotency-Key": text.encode()})
     assert refused.status_code == 400
     assert refused.json()["code"] == "bad_request"
-    assert before == len(cluster.entries)
+    assert len(cluster.entries) == before
 
 
 def test_quoted_key(api: Api) -> None:
@@ -193,7 +193,7 @@ def test_invalid_request_leaves_key_unused(api: Api, cluster: FakeCluster) -> No
     """What is wrong with the body costs no entry, and the corrected request may have the key."""
     before = len(cluster.entries)
     assert api.put(RECORD, json={"rdatas": ["192.0.2.300"]}, headers=KEY).status_code == 422
-    assert before == len(cluster.entries)
+    assert len(cluster.entries) == before
     assert api.put(RECORD, json=BODY, headers=KEY).status_code == 200
 
 
@@ -266,7 +266,7 @@ def test_no_entry_for_refused_actions(cluster: FakeCluster, scope: str, path: st
     before = cluster.state.index
     headers = {**KEY, "Authorization": "Bearer secret"}
     assert Api(cluster).call("POST", path, json={}, headers=headers).status_code in (403, 404, 422)
-    assert before == cluster.state.index
+    assert cluster.state.index == before
 
 
 @pytest.mark.parametrize(("scope", "entries"), [("read", 0), ("records:write", 1)])
@@ -277,7 +277,7 @@ def test_no_entry_for_refused_readers(cluster: FakeCluster, scope: str, entries:
     headers = {**KEY, "Authorization": "Bearer secret"}
     batch = {"operations": [{"method": "DELETE", "path": "/v1/nothing"}]}
     assert Api(cluster).call("POST", "/v1/batch", json=batch, headers=headers).status_code == 404
-    assert entries == cluster.state.index - before
+    assert cluster.state.index - before == entries
 
 
 def test_openapi_describes_key(api: Api) -> None:

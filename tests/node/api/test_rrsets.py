@@ -125,7 +125,7 @@ def test_refusals(api: Api, path: str, body: object, status: int, sentence: str)
     """What is wrong is said in a sentence, and nothing changes."""
     before = api.cluster.state.zones
     refused = api.put(path, json=body)
-    assert status == refused.status_code
+    assert refused.status_code == status
     assert refused.headers["content-type"] == "application/problem+json"
     assert sentence in refused.json()["detail"]
     assert before is api.cluster.state.zones

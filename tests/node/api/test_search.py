@@ -88,7 +88,7 @@ def test_index_changes_no_result(filled: Api, monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setattr(search, "LARGE_ZONE_RRSETS", 0)
     monkeypatch.setattr(RecordIndexes, "has_index", lambda *_: True)
     monkeypatch.delattr(search, "natural_key")  # only the scan sorts
-    assert scanned == find_all()
+    assert find_all() == scanned
 
 
 def test_search_is_limited(filled: Api) -> None:

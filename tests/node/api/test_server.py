@@ -278,7 +278,7 @@ def test_stream(cluster: FakeCluster) -> None:
             first = await next_block(lines)
             assert first["event"] == "change"
             assert json.loads(first["data"])["kind"] == "service.changed"
-            assert f"{cluster.state.index}.0" == first["id"]
+            assert first["id"] == f"{cluster.state.index}.0"
             assert json.loads((await next_block(lines))["data"])["kind"] == "service.records_changed"
             last = await next_block(lines)
             assert last["id"] == str(cluster.state.index)
@@ -288,14 +288,14 @@ def test_stream(cluster: FakeCluster) -> None:
             lines = stream.aiter_lines()
             await next_block(lines)
             assert json.loads((await next_block(lines))["data"])["kind"] == "service.records_changed"
-            assert last == await next_block(lines)
+            assert await next_block(lines) == last
         cluster.do(DeleteEndpoint(WWW, "192.0.2.11"))
         resume = accept | {"Last-Event-ID": last["id"]}
         async with client.stream("GET", "/v1/events", headers=resume) as stream:
             lines = stream.aiter_lines()
             await next_block(lines)
             missed = json.loads((await next_block(lines))["data"])
-            assert int(last["id"]) + 1 == missed["index"]
+            assert missed["index"] == int(last["id"]) + 1
             assert missed["kind"] == "service.changed"
 
     serve(cluster, work)

@@ -226,6 +226,6 @@ def test_change_of_fail_open_is_shown_as_written(api: Api) -> None:
 def test_fail_open_as_a_number(api: Api) -> None:
     for written, read in ((2, 2), ("40%", "40%"), (0, "0%")):
         api.put(PATH, json=BASE | {"fail_open": written}).raise_for_status()
-        assert read == api.get(PATH).json()["definition"]["fail_open"]
+        assert api.get(PATH).json()["definition"]["fail_open"] == read
     for invalid in (-1, 257, 2**70, "101%", "2", True, 1.5):
         assert api.put(PATH, json=BASE | {"fail_open": invalid}).status_code == 422

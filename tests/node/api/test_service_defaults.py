@@ -35,7 +35,7 @@ def test_api_takes_the_table_of_the_file(api: Api) -> None:
     """
     (in_file,) = accepted(f"{MINIMAL}[[services]]{table}").services
     assert api.put("/v1/services/www.example.com", json=tomli.loads(table)).status_code == 200
-    assert in_file == stored(api, "www.example.com")
+    assert stored(api, "www.example.com") == in_file
     shown = api.get("/v1/services/www.example.com").json()["definition"]
     assert shown["interval"] == "10s"
     assert shown["fail_open"] == "20%"
@@ -67,7 +67,7 @@ def test_apply_changes_the_defaults_and_undo_restores_them(api: Api) -> None:
     assert not api.call("POST", "/v1/apply", content=request).json()["changed"]
     api.put(PATH, json=PLAIN)
     assert api.call("POST", f"/v1/audit/{index}/undo", json={}).status_code == 200
-    assert ServiceDefaults() == api.cluster.state.service_defaults
+    assert api.cluster.state.service_defaults == ServiceDefaults()
     assert stored(api).ttl == 30
     assert stored(api).interval_ms == 10_000
 
@@ -90,7 +90,7 @@ def test_file_without_defaults_keeps_them_unless_it_prunes() -> None:
     pruning = _body(config, prune=True)
     assert api.call("POST", "/v1/apply", content=pruning, headers=bearer("ci-secret")).status_code == 403
     assert api.call("POST", "/v1/apply", content=pruning, headers=bearer("admin-secret")).status_code == 200
-    assert ServiceDefaults() == cluster.state.service_defaults
+    assert cluster.state.service_defaults == ServiceDefaults()
 
 
 @pytest.mark.parametrize("written", ["default_ttl = 5\n", "[health]\nfall = 2\n"])
@@ -98,7 +98,7 @@ def test_file_can_set_the_defaults_back(api: Api, written: str) -> None:
     api.cluster.do(SetServiceDefaults(ServiceDefaults(ttl=30, fall=5)))
     request = _body(accepted(MINIMAL + written), prune=False)
     assert api.call("POST", "/v1/apply", content=request).status_code == 200
-    assert ServiceDefaults() == api.cluster.state.service_defaults
+    assert api.cluster.state.service_defaults == ServiceDefaults()
 
 
 def test_invalid_defaults_are_refused_when_applied(cluster: FakeCluster) -> None:

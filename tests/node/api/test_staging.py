@@ -41,7 +41,7 @@ def test_records_replace_a_service(cluster: FakeCluster, type_: int, rdata: byte
         result = cluster.do(each)
         assert isinstance(result, Accepted), result
     assert WWW not in cluster.state.services
-    assert rrsets == tuple(cluster.state.zones[apex].get(each.name, each.type) for each in rrsets)
+    assert tuple(cluster.state.zones[apex].get(each.name, each.type) for each in rrsets) == rrsets
 
 
 def test_addresses_and_aliases_replace_each_other() -> None:

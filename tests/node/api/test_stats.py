@@ -109,7 +109,7 @@ def test_follower_gets_each_query_once(make_api: MakeApi, store: Store) -> None:
         if has_traffic:
             add_traffic(store)
         reply = api.get("/v1/stats/recent", params={"name": "www.*", "after": after}).json()
-        assert ["www.example.org"] * 3 * has_traffic == [row["name"] for row in reply["items"]]
+        assert [row["name"] for row in reply["items"]] == ["www.example.org"] * 3 * has_traffic
         after = reply["next"]
 
 
@@ -173,7 +173,7 @@ def test_new_owner_of_a_zone_sees_no_traffic_of_the_former(
     cluster.now_ms += 5_000
     cluster.do(DeleteZone(from_text("team.example")))
     create_zone(cluster, "team.example")
-    assert (0, set(), set()) == shown()
+    assert shown() == (0, set(), set())
     cluster.now_ms += 1000 * max(600, span_s // 30)
     query("own.team.example")
     assert shown() == (3, {"own.team.example"}, {"own.team.example"})

@@ -54,10 +54,10 @@ def test_once_a_day(used: FakeCluster) -> None:
     """A thousand requests are one entry, and the next day has another one; two tokens at once share one."""
     for _ in range(20):
         seen(used, CI, CI, turns=50)
-    assert [RecordTokenUses(TODAY, ("ci",))] == notes(used)
+    assert notes(used) == [RecordTokenUses(TODAY, ("ci",))]
     used.now_ms += DAY_MS
     seen(used, CI, Identity("admin", ("admin",), is_from_log=True))
-    assert RecordTokenUses(TODAY + 1, ("admin", "ci")) == notes(used)[-1]
+    assert notes(used)[-1] == RecordTokenUses(TODAY + 1, ("admin", "ci"))
     assert used.entries[-1].actor == "ns1"
     assert len(notes(used)) == 2
 
@@ -131,7 +131,7 @@ def test_leader_corrects_future_day(used: FakeCluster) -> None:
     assert used.state.tokens["ci"].used_day == TODAY + 300
     asyncio.run(see("ns2", "ns1", "ns1", "ns1"))
     ours = [each for each in notes(used) if each.corrects]
-    assert [RecordTokenUses(TODAY, ("ci",), corrects=True)] == ours
+    assert ours == [RecordTokenUses(TODAY, ("ci",), corrects=True)]
     used.do(ours[0])
     assert used.state.tokens["ci"].used_day == TODAY
 
@@ -147,7 +147,7 @@ def test_shown_by_api_and_page(used: FakeCluster) -> None:
         await until(lambda: bool(notes(used)))
 
     api.run(work)
-    assert [RecordTokenUses(TODAY, ("ci",))] == notes(used)
+    assert notes(used) == [RecordTokenUses(TODAY, ("ci",))]
     # The administrator's own use may be noted before or after this answer, so a third token is the unused one.
     used.do(TOKEN.put(ApiToken("spare", bytes(32), ("read",)), force=True))
     rows = api.get("/v1/tokens", headers=bearer(ADMIN)).json()["items"]

@@ -123,7 +123,7 @@ def test_invalid_tokens(kept: Api, name: str, given: dict[str, Any], said: str) 
     refused = kept.put(f"/v1/tokens/{name}", json=given, headers=bearer(ADMIN))
     assert refused.status_code in (409, 422)
     assert said in refused.text
-    assert before == kept.cluster.state.tokens
+    assert kept.cluster.state.tokens == before
 
 
 def test_names_in_configuration(cluster: FakeCluster) -> None:
@@ -217,7 +217,7 @@ def test_conditions_in_all_apis(kept: Api, scope: str, method: str, path: str, g
     kept.put("/v1/tokens/ci", json=body(scope), headers=bearer(ADMIN))
     options: dict[str, Any] = {} if given is None else {"json": given}
     answer = kept.call(method, path, headers=bearer(SECRET), **options)
-    assert status == answer.status_code, answer.text
+    assert answer.status_code == status, answer.text
     assert (status == 200) == (kept.cluster.entries[-1].actor == "ci")
 
 

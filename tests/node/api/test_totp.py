@@ -131,9 +131,9 @@ def test_forms_need_code(alice: Alice, fields: dict[str, str]) -> None:
         refused = send(alice.api, alice.session, confirmation_code=code, **fields)
         assert refused.status_code == 403
         assert 'name="confirmation_code"' in refused.text
-    assert before == alice.cluster.state.users["alice"].spec
+    assert alice.cluster.state.users["alice"].spec == before
     assert send(alice.api, alice.session, confirmation_code=alice.next_code(), **fields).status_code == 303
-    assert before != alice.cluster.state.users["alice"].spec
+    assert alice.cluster.state.users["alice"].spec != before
 
 
 def test_api_needs_code(alice: Alice) -> None:

@@ -52,8 +52,8 @@ def rows(*nodes: dict[str, Any]) -> list[NodeStatus]:
 )
 def test_next_step(nodes: tuple[dict[str, Any], ...], step: str, next_node: str | None, advice: str) -> None:
     status = upgrade_status(1, rows(*nodes))
-    assert step == status.step
-    assert next_node == status.next_node
+    assert status.step == step
+    assert status.next_node == next_node
     assert advice in status.text
 
 

@@ -49,7 +49,7 @@ def test_cookie_behind_tls_proxy(users: Api) -> None:
     for scheme, is_secure in (("https", True), ("http", False)):
         headers = {"Origin": f"{scheme}://localhost:7380"}
         sent = users.call("POST", "/login", data=fields, headers=headers)
-        assert is_secure == ("; Secure" in sent.headers["set-cookie"])
+        assert ("; Secure" in sent.headers["set-cookie"]) == is_secure
 
 
 def test_log_out_revokes_session(users: Api) -> None:
@@ -69,7 +69,7 @@ def test_wrong_passwords_lock_out_only_their_address(users: Api) -> None:
         ("192.0.2.3", [PASSWORD, PASSWORD], [303, 303]),
     ):
         users.client_address = address
-        assert statuses == [log_in(users, password=each).status_code for each in passwords]
+        assert [log_in(users, password=each).status_code for each in passwords] == statuses
 
 
 def test_changes_of_own_account_are_limited(users: Api) -> None:
@@ -155,7 +155,7 @@ def test_users_do_not_manage_others(users: Api, fields: Mapping[str, str]) -> No
 )
 def test_role_describes_scopes_exactly(scopes: tuple[str, ...], word: str) -> None:
     """Else saving a form without a change would give other rights."""
-    assert word == role_of(scopes).word
+    assert role_of(scopes).word == word
 
 
 def test_user_form(users: Api) -> None:

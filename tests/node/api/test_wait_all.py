@@ -305,7 +305,7 @@ def test_secondary_catches_up(cluster: FakeCluster, server: SerialServer) -> Non
     server.after_response = server.transfer
     status, body = write(with_secondary(cluster, server.address))
     assert status == 200
-    assert [server.address] == body["confirmed"]["secondaries"]
+    assert body["confirmed"]["secondaries"] == [server.address]
 
 
 def test_silent_secondary(cluster: FakeCluster, server: SerialServer, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -323,7 +323,7 @@ def test_only_servers_that_answer_are_outdated(
     api.put(PATH, json=BODY)
     cut_off(cluster, answers, server.address)
     servers = {"ns3", f"secondary {server.address}"}
-    assert servers == asyncio.run(all_servers.wait_for_zones(api.context, {ZONE})).outdated
+    assert asyncio.run(all_servers.wait_for_zones(api.context, {ZONE})).outdated == servers
     server.is_silent = True
     for module in (nodes, secondary_monitor):
         monkeypatch.setattr(module, "ANSWER_S", 0.02)

@@ -153,7 +153,7 @@ def leaking(api: Api, routes: list[Route], *zones: str) -> set[str]:
 def test_no_route_shows_or_changes_other_zones(api: Api) -> None:
     before = api.cluster.state
     routes = sorted((each for each in ROUTES if each.scope is not None), key=lambda each: each.method != "GET")
-    assert set() == leaking(api, routes, "rival.test", "example.org")
+    assert leaking(api, routes, "rival.test", "example.org") == set()
     assert before.zones[OTHER] is api.cluster.state.zones[OTHER]
     assert before.services[from_text("www", OTHER)] is api.cluster.state.services[from_text("www", OTHER)]
 
@@ -163,7 +163,7 @@ def test_the_walk_finds_what_a_reader_of_all_zones_sees(api: Api) -> None:
     paths = {"/v1/search", "/v1/explain", "/v1/audit", "/v1/events/{index}", "/metrics", "/v2/keys/{key...}"}
     paths |= {"/api/v1/servers/localhost/search-data", "/zones/{zone}", "/v1/records/plan", "/v1/status"}
     routes = [each for each in ROUTES if each.pattern in paths and each.scope == "read"]
-    assert paths == leaking(api, routes, "rival.test")
+    assert leaking(api, routes, "rival.test") == paths
 
 
 @pytest.mark.parametrize("is_one_entry", [False, True])
@@ -211,7 +211,7 @@ def test_records_of_classes_need_the_scope_of_their_name(api: Api) -> None:
     grant(api.cluster, "records:write zone=example.org name=a.example.org")
     for label, status in (("a", 200), ("b", 403)):
         path = f"/v1/zones/-/rrsets/{label}.example.org/A/for/office"
-        assert status == api.put(path, json={"rdatas": ["10.0.0.1"]}, headers=OWN).status_code
+        assert api.put(path, json={"rdatas": ["10.0.0.1"]}, headers=OWN).status_code == status
     assert "10.0.0.1" in api.get("/v1/explain?name=a.example.org&from=203.0.113.9", headers=OWN).text
 
 
@@ -227,7 +227,7 @@ def test_only_clients_that_may_change_a_service_compare_it(api: Api) -> None:
 def test_a_template_must_be_readable(api: Api) -> None:
     for more, status in (((), 404), (("read zone=rival.test",), 200)):
         grant(api.cluster, "write zone=new.test", *more)
-        assert status == api.put("/v1/zones/new.test", json={"template": "rival.test"}, headers=OWN).status_code
+        assert api.put("/v1/zones/new.test", json={"template": "rival.test"}, headers=OWN).status_code == status
 
 
 @pytest.mark.parametrize("more", [(), ("read",)])
@@ -310,7 +310,7 @@ def test_only_administrators_delete_secondary_zones(api: Api) -> None:
     api.cluster.do(SECONDARY_ZONE.put(SecondaryZone(from_text("new.test"), ("127.0.0.1:1",))))
     for scope, status in (("write zone=new.test", 403), ("admin", 200)):
         grant(api.cluster, scope)
-        assert status == api.call("DELETE", "/v1/zones/new.test", headers=OWN).status_code
+        assert api.call("DELETE", "/v1/zones/new.test", headers=OWN).status_code == status
 
 
 def test_undo_of_a_zone_in_a_catalog(api: Api) -> None:
@@ -336,7 +336,7 @@ def test_a_repeated_request_needs_the_present_scopes(api: Api) -> None:
     headers = OWN | {"Idempotency-Key": "one"}
     for zone, status in (("rival.test", 200), ("example.org", 403)):
         grant(api.cluster, "read", f"write zone={zone}")
-        assert status == api.put("/v1/services/www.rival.test", json=CHECK, headers=headers).status_code
+        assert api.put("/v1/services/www.rival.test", json=CHECK, headers=headers).status_code == status
 
 
 def test_new_zone_does_not_show_the_addresses_of_the_nodes(api: Api) -> None:

@@ -77,7 +77,7 @@ def test_dry_run(api: Api) -> None:
         "warning: example.org. NS: there is only one name server (RFC 1034 section 4.1) (line 3)"
     ]
     assert "warning: x.example.org. CNAME: gone.example.org. does not exist (line 8)" in body["findings"]
-    assert count == len(api.cluster.entries)
+    assert len(api.cluster.entries) == count
 
 
 def test_new_zone(api: Api) -> None:
@@ -239,4 +239,4 @@ def test_one_import_per_token(cluster: FakeCluster, text: str, hold_s: float | N
             await asyncio.wait([put], timeout=hold_s)
         return await put
 
-    assert status == api.run(second).status_code
+    assert api.run(second).status_code == status

@@ -38,7 +38,7 @@ def test_zones_appear_together(api: Api) -> None:
     commands = [entry.command for entry in api.cluster.entries[-2:]]
     assert [len(each.steps) for each in commands if isinstance(each, BatchCommand)] == [3, 3]
     assert row["index"] == before.index + 2
-    assert {ZONE, NET, from_text("example.com")} == set(api.cluster.state.zones)
+    assert set(api.cluster.state.zones) == {ZONE, NET, from_text("example.com")}
     assert not api.cluster.state.imports
     assert not put(api, example_net=TEXT).json()["changed"]
 
@@ -89,7 +89,7 @@ def test_zones_of_others_are_not_read(api: Api) -> None:
     for zone, status in (("example.net", 200), ("example.org", 403)):
         line = json.dumps({"zone": zone, "file": TEXT}).encode()
         answer = api.put("/v1/zone-files?dry_run=true", content=line, headers=bearer(SECRET))
-        assert status == answer.status_code, answer.text
+        assert answer.status_code == status, answer.text
 
 
 def service_table(name: str = "app.example.net", **keys: object) -> dict[str, object]:
@@ -124,11 +124,11 @@ def test_tenant_gains_no_rights(api: Api, scopes: list[str], fields: dict[str, o
     api = Api(api.cluster, prober__permissions__refusal=CheckPermissions(programs={"probe": ()}).refusal)
     before = api.cluster.state
     answer = put_as_tenant(api, scopes, **fields)
-    assert status == answer.status_code, answer.text
+    assert answer.status_code == status, answer.text
     after = api.cluster.state
-    assert before.zones == after.zones
-    assert before.services == after.services
-    assert before.classes == after.classes
+    assert after.zones == before.zones
+    assert after.services == before.services
+    assert after.classes == before.classes
     assert status != 403 or not after.imports
 
 

@@ -115,7 +115,7 @@ def delete(api: Api) -> None:
 
 def restore(api: Api, saved: ZoneBackup, status: int = 200, query: str = "") -> Any:
     response = api.put(f"/v1/zones/example.org/backup{query}", content=msgspec.msgpack.encode(saved))
-    assert status == response.status_code, response.text
+    assert response.status_code == status, response.text
     return response.json()
 
 
@@ -145,7 +145,7 @@ def test_old_backup_of_a_rollover_is_valid_at_once(api: Api, parent_ds: set[byte
     assert before.get(ZONE, DNSKEY) == zone.get(ZONE, DNSKEY)
     assert saved.rrsets[1:] == back_up(api).rrsets[1:]
     for name in (WWW, from_text("shop", ZONE)):
-        assert (bytes((192, 0, 2, 10)),) == getattr(zone.get(name, A), "rdatas", None)
+        assert getattr(zone.get(name, A), "rdatas", None) == (bytes((192, 0, 2, 10)),)
 
 
 def test_all_that_belongs_to_the_zone_comes_back_or_is_reported(api: Api, parent_ds: set[bytes]) -> None:
@@ -167,8 +167,8 @@ def test_all_that_belongs_to_the_zone_comes_back_or_is_reported(api: Api, parent
     parent_ds.add(KEYRING.new_key(ZONE).ds(ZONE))
     index = api.cluster.state.index
     problems = restore(api, saved, query="?dry_run=true")["problems"]
-    assert index == api.cluster.state.index
-    assert problems == restore(api, saved)["problems"]
+    assert api.cluster.state.index == index
+    assert restore(api, saved)["problems"] == problems
     assert all(word in text for word, text in zip(("class vpn", "knot", "its DS"), problems, strict=True))
     again = back_up(api)
     assert saved.leases == again.leases
@@ -216,7 +216,7 @@ def test_zone_that_does_not_fit_into_memory(api: Api) -> None:
     api.cluster.memory = MemoryUse(100_000_000, 100_001_000, "ns2")
     index = api.cluster.state.index
     assert "not enough memory" in restore(api, saved, 409)["detail"]
-    assert index == api.cluster.state.index
+    assert api.cluster.state.index == index
 
 
 def test_zones_above_and_below_are_linked(api: Api) -> None:
@@ -244,7 +244,7 @@ def test_keys_under_another_secret_change_nothing(api: Api) -> None:
     api.context.cluster.signing_problem = lambda **_: ""
     api.context.cluster.keyring = Keyring(b"another secret, which is long enough")
     assert "[encryption] secret" in restore(api, saved, 409)["hint"]
-    assert index == api.cluster.state.index
+    assert api.cluster.state.index == index
 
 
 def test_signatures_stay_until_the_ds_is_looked_up_again(api: Api, parent_ds: set[bytes]) -> None:
@@ -328,7 +328,7 @@ def delete_with_hold(api: Api, other: str, settings: dict[str, Any]) -> ZoneBack
         api.cluster.vote("192.0.2.10", is_up)
     run_schedule(api)
     saved = back_up(api)
-    assert (other,) == saved.services[0].published
+    assert saved.services[0].published == (other,)
     delete(api)
     return saved
 
@@ -343,7 +343,7 @@ def test_timed_hold_stays_unless_it_has_ended(
     assert restore(api, saved)["problems"] == []
     api.cluster.vote("192.0.2.10", True)
     run_schedule(api)
-    assert is_held == ("192.0.2.10" not in api.cluster.state.services[WWW].published)
+    assert ("192.0.2.10" not in api.cluster.state.services[WWW].published) == is_held
     run_schedule(api, 300_000)
     assert "192.0.2.10" in api.cluster.state.services[WWW].published
 
@@ -369,7 +369,7 @@ def test_hold_of_a_host_name_stays_and_ends(api: Api, settings: dict[str, Any], 
     restore(api, saved)
     api.cluster.vote(held, True)
     run_schedule(api)
-    assert {hosts[1], other} == set(api.cluster.state.services[WWW].published)
+    assert set(api.cluster.state.services[WWW].published) == {hosts[1], other}
     run_schedule(api, 300_000)
     assert not any(row.hold for _, row in api.cluster.state.services[WWW].endpoints)
 
@@ -478,7 +478,7 @@ def test_quota_comes_back_only_with_the_zone(api: Api, monkeypatch: pytest.Monke
     monkeypatch.setattr(zone_restore, "run_on_voters", AsyncMock(return_value=[]))
     do(api, DeleteZone(ZONE), QUOTA.put(Quota("zone", ALL, (("records", 1),))))
     index = restore(api, saved)["index"]
-    assert quota == QUOTA.find(api.cluster.state, quota.key)
+    assert QUOTA.find(api.cluster.state, quota.key) == quota
     entry = find_entry(api.cluster.state.audit, index)
     assert entry is not None
     assert describe_request(entry).endswith("restored the zone example.org from a backup")

@@ -73,7 +73,7 @@ def test_changed_name_servers_of_a_template(api: Api) -> None:
     for path, contact in ((TEMPLATE, "admin.customer.template."), (NAME, "admin.new.example.")):
         row = api.get(path).json()
         assert servers[::-1] == row["nameservers"]
-        assert contact == row["contact"]
+        assert row["contact"] == contact
         assert row["negative_ttl"] == 30
 
 
@@ -149,6 +149,6 @@ def test_node_without_a_usable_address(api: Api, host: str) -> None:
 def test_form_creates_a_signed_zone_in_one_entry(api: Api) -> None:
     index = api.cluster.state.index
     send(api, "/new-zone", name="new.example", sign="on", check="http://{}:80/", endpoints="192.0.2.80")
-    assert index + 1 == api.cluster.state.index
+    assert api.cluster.state.index == index + 1
     assert api.get(f"{NAME}/dnssec").json()["step"] == "signed"
     assert api.get(f"{NAME}/rrsets/ns1.new.example/A").json()["rdatas"] == ["127.0.0.1"]

@@ -32,4 +32,4 @@ def test_end_of_a_certificate_is_a_fault(
         task.cancel()
 
     asyncio.run(look_once())
-    assert severities == [fault.severity for fault in faults.present()]
+    assert [fault.severity for fault in faults.present()] == severities

@@ -94,7 +94,7 @@ def test_wrong_clock_only_extends_a_certificate(clock_days: int) -> None:
     ],
 )
 def test_another_node_must_confirm_the_time(clock: ClockStatus, is_confirmed: bool) -> None:
-    assert is_confirmed == ClusterTime.of(replace(STATUS, clock=clock)).is_confirmed
+    assert ClusterTime.of(replace(STATUS, clock=clock)).is_confirmed == is_confirmed
 
 
 @pytest.mark.parametrize("name", ["ns1", "ns2"])

@@ -54,7 +54,7 @@ def test_local_node_is_first() -> None:
 )
 def test_address_of_single_node(expected: str, text: str) -> None:
     Path("cluster.toml").write_text(text)
-    assert (expected,) == urls()
+    assert urls() == (expected,)
 
 
 def test_unix_socket_is_preferred(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -111,7 +111,7 @@ def test_errors_of_node(qdns: Qdns, serve: Serve, tmp_path: Path) -> None:
         (problem | {"code": "not_found"}, 404, 6),
     ):
         node = serve({"GET /v1/backup": {"body": body, "status": status}})
-        assert code == qdns("backup", "create", "--api", node.url, "prod.qdns").code
+        assert qdns("backup", "create", "--api", node.url, "prod.qdns").code == code
     assert list(tmp_path.iterdir()) == []
 
 

@@ -46,8 +46,8 @@ def test_new_ca_does_not_sign_yet_and_is_not_overwritten() -> None:
     assert main(["cert", "new-ca"]) == 0
     new_key = Path("tls/new-ca.key").read_bytes()
     assert main(["cert", "new-ca"]) == ExitCode.CONFLICT
-    assert old_key == Path("tls/ca.key").read_bytes()
-    assert new_key == Path("tls/new-ca.key").read_bytes()
+    assert Path("tls/ca.key").read_bytes() == old_key
+    assert Path("tls/new-ca.key").read_bytes() == new_key
 
 
 def test_renewal_on_the_node_itself_needs_no_copy(capsys: pytest.CaptureFixture[str]) -> None:
@@ -74,8 +74,8 @@ def _service_id(open_folder: Path, monkeypatch: pytest.MonkeyPatch) -> int:
 def test_new_key_belongs_to_the_owner_of_the_folder(service_id: int) -> None:
     old_key = Path("tls/ns1.key").read_bytes()
     assert main(["cert", "renew", "ns1"]) == 0
-    assert old_key != Path("tls/ns1.key").read_bytes()
-    assert service_id == Path("tls/ns1.key").stat().st_uid
+    assert Path("tls/ns1.key").read_bytes() != old_key
+    assert Path("tls/ns1.key").stat().st_uid == service_id
 
 
 @pytest.mark.usefixtures("service_id")

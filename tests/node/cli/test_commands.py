@@ -66,7 +66,7 @@ def test_imports_of_commands(words: list[str], forbidden: set[str]) -> None:
         "print(json.dumps(sorted(sys.modules)))"
     )
     done = subprocess.run([sys.executable, "-c", script], check=True, capture_output=True, text=True)
-    assert set() == set(json.loads(done.stdout)) & (never | forbidden)
+    assert set(json.loads(done.stdout)) & (never | forbidden) == set()
 
 
 def test_common_options_before_and_after_command(qdns: Qdns, serve: Serve) -> None:

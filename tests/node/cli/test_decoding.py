@@ -58,7 +58,7 @@ def test_unknown_fields_and_values_are_shown(qdns: Qdns, serve: Serve) -> None:
 def test_json_output_is_what_the_node_sent(qdns: Qdns, serve: Serve) -> None:
     status = newer_status()
     serve({"GET /v1/status": status})
-    assert status == json.loads(qdns("status", "--json").out)
+    assert json.loads(qdns("status", "--json").out) == status
     assert status["nodes"] == json.loads(qdns("node", "list", "--json").out)
     assert status["services"] == [*map(json.loads, qdns("service", "list", "-o", "jsonl").out.splitlines())]
 
@@ -121,7 +121,7 @@ def test_structs_import_little() -> None:
     modules = [module.name for module in pkgutil.iter_modules(node.api_types.__path__, "node.api_types.")]
     script = f"import sys, {', '.join(modules)}; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", script], check=True, capture_output=True, text=True).stdout
-    assert set() == {"node.state.state", "node.util.fields", "dns", "cryptography"} & set(loaded.split())
+    assert {"node.state.state", "node.util.fields", "dns", "cryptography"} & set(loaded.split()) == set()
 
 
 def test_client_of_one_zone_can_read_its_responses(

@@ -25,7 +25,7 @@ def test_private_keys_have_mode_0600(qdns: Qdns, serve: Serve) -> None:
     serve(ANSWERS)
     assert qdns("dnssec", "export", "example.org", "--out", "keys").code == 0
     files = {path.name: path for path in Path("keys").iterdir()}
-    assert {f"{KEY['name']}.key", f"{KEY['name']}.private"} == files.keys()
+    assert files.keys() == {f"{KEY['name']}.key", f"{KEY['name']}.private"}
     assert {stat.S_IMODE(path.stat().st_mode) for path in files.values()} == {0o600}
     assert qdns("dnssec", "export", "example.org", "--out", "keys").code == 7
 

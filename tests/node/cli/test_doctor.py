@@ -92,7 +92,7 @@ def test_bugreport_has_no_secrets(node: Process, qdns: Qdns, tmp_path: Path) -> 
     with tarfile.open(path) as archive:
         parts = {each.name.partition("/")[2]: archive.extractfile(each) for each in archive}
         texts = {name: file.read().decode() for name, file in parts.items() if file is not None}
-    assert set(PARTS) == set(texts)
+    assert set(texts) == set(PARTS)
     assert not [name for name, text in texts.items() if TOKEN in text or "hunter2" in text]
     assert {each["fqdn"] for each in json.loads(texts["services.json"])} == {
         "www.example.org",
@@ -126,7 +126,7 @@ def test_node_that_wants_a_token_is_not_behind_a_firewall(
     status = decode(ClusterStatus, complete(ClusterStatus, nodes=[{"name": "ns2", "api": node.url}]))
     client = Client((node.url,), token=token, timeout_s=30, environ={})
     results = list(check_nodes(Mock(client=client), None, status))
-    assert verdicts == {result.subject: result.verdict for result in results}
+    assert {result.subject: result.verdict for result in results} == verdicts
     assert not any("firewall" in result.hint for result in results)
 
 

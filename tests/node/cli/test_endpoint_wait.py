@@ -121,7 +121,7 @@ def test_undrain_waits_for_a_fresh_verdict(
     cluster.vote("192.0.2.11", True)
     on_pause(lambda: cluster.vote("192.0.2.11", is_up))
     _, *results = run_commands("endpoint drain */192.0.2.11", *["endpoint undrain */192.0.2.11 --wait all"] * 2)
-    assert [(code, is_up)] * 2 == [(result.code, "is up and in DNS" in result.out) for result in results]
+    assert [(result.code, "is up and in DNS" in result.out) for result in results] == [(code, is_up)] * 2
 
 
 @pytest.mark.parametrize(("is_up", "code"), [(True, 0), (False, 13)])
@@ -131,7 +131,7 @@ def test_end_of_force_down_waits_for_a_fresh_verdict(
     cluster.vote("192.0.2.11", True)
     on_pause(lambda: cluster.vote("192.0.2.11", is_up))
     _, result = run_commands("endpoint force */192.0.2.11 down", "endpoint force */192.0.2.11 auto --wait all")
-    assert code == result.code
+    assert result.code == code
 
 
 def test_undo_of_a_drain_is_not_confirmed_before_the_verdict(

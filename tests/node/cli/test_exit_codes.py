@@ -154,8 +154,8 @@ def test_9_unknown_outcome(qdns: Qdns, serve: Serve) -> None:
 @pytest.mark.parametrize(("name", "code"), [("healthy", 0), ("degraded", 10), ("no_quorum", 11)])
 def test_10_and_11_health(name: str, code: int, qdns: Qdns, serve: Serve) -> None:
     serve(name)
-    assert code == qdns("status").code
-    assert code == qdns("status", "--json").code
+    assert qdns("status").code == code
+    assert qdns("status", "--json").code == code
     quiet = qdns("status", "-q")
     assert quiet.code == code
     assert quiet.out == ""
@@ -165,7 +165,7 @@ def test_10_and_11_health(name: str, code: int, qdns: Qdns, serve: Serve) -> Non
 @pytest.mark.parametrize(("name", "code"), [("healthy", 0), ("degraded", 1), ("no_quorum", 2)])
 def test_nagios_codes(name: str, code: int, qdns: Qdns, serve: Serve) -> None:
     serve(name)
-    assert code == qdns("status", "--nagios").code
+    assert qdns("status", "--nagios").code == code
 
 
 def test_nagios_unknown(qdns: Qdns, free_url: str) -> None:

@@ -73,7 +73,7 @@ def test_help_has_five_groups() -> None:
 @pytest.mark.parametrize("kind", KINDS)
 def test_kind_has_all_verbs_and_aliases(kind: str) -> None:
     missing = [verb for verb in VERBS if f"{kind} {verb}" not in TREE]
-    assert (["create"] if kind == "record" else []) == missing  # records are added to those that exist
+    assert missing == (["create"] if kind == "record" else [])  # records are added to those that exist
     context = click.Context(cli)
     group = cli.get_command(context, kind)
     assert isinstance(group, click.Group)
@@ -130,7 +130,7 @@ def test_no_option_hides_another() -> None:
         names = Counter(name for param in params for name in (*param.opts, *param.secondary_opts))
         assert [name for name, count in names.items() if count > 1] == [], path
         if isinstance(command, SpecCommand):
-            assert set() == common & options_of(command).keys(), path
+            assert common & options_of(command).keys() == set(), path
 
 
 def test_durations_are_written_alike() -> None:

@@ -220,7 +220,7 @@ def test_new_address_that_no_node_checks_is_a_problem_with_the_reason(
     cluster.now_ms += 60_000
     before = problems(cluster)
     run_commands(f"record add {FRA} A 10.0.0.1")
-    assert before == problems(cluster)
+    assert problems(cluster) == before
     cluster.do(WithdrawVotes("ns1", (WithdrawnVote(FQDN, "10.0.0.1", "it is forbidden"),)))
     cluster.now_ms += 60_000
     expected = (

@@ -196,7 +196,7 @@ def test_withdrawn_votes_freeze_only_a_name_with_addresses(
     for node in ("ns1", "ns2", "ns3"):
         cluster.do(WithdrawVotes(node, (WithdrawnVote(FQDN, "192.0.2.7", "no route"),)))
     (status,) = run_commands("status")
-    assert is_frozen == ("failover is frozen" in status.out)
+    assert ("failover is frozen" in status.out) == is_frozen
 
 
 @pytest.mark.parametrize("option", ["--answer cname", "--mode active-standby", "--max-answers 1"])

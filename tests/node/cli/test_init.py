@@ -100,7 +100,7 @@ def test_nothing_is_overwritten(cluster: Qdns) -> None:
     assert result.code == 7
     assert "not be overwritten" in result.err
     assert "  cluster.toml" in result.err
-    assert before == {path: Path(path).read_bytes() for path in files_with_modes()}
+    assert {path: Path(path).read_bytes() for path in files_with_modes()} == before
 
 
 def test_no_files_are_left_after_an_error(tmp_path: Path) -> None:
@@ -252,7 +252,7 @@ def test_renew(cluster: Qdns) -> None:
         certificate_end("ns1")
         before.append(print_of("tls/ns1.pem"))
     assert len(set(before)) == 3
-    assert set(before[:2]) == {print_of(str(path)) for path in Path("tls/old").glob("ns1-*.pem")}
+    assert {print_of(str(path)) for path in Path("tls/old").glob("ns1-*.pem")} == set(before[:2])
     assert {stat.S_IMODE(path.stat().st_mode) for path in Path("tls/old").glob("*")} == {0o600}
     assert cluster("cert", "renew", "ns9").code == 6
 
@@ -261,7 +261,7 @@ def test_revoke(cluster: Qdns) -> None:
     cluster("cert", "renew", "ns2")
     old = {print_of("tls/ns2.pem"), *(print_of(str(path)) for path in Path("tls/old").glob("*.pem"))}
     assert "revoked 2 certificates of ns2" in cluster("cert", "revoke", "ns2").out
-    assert old == read_revoked(Path("tls/revoked"))
+    assert read_revoked(Path("tls/revoked")) == old
     assert "already revoked" in cluster("cert", "revoke", "ns2").out
     listed = [line.split(",") for line in cluster("cert", "list", "-o", "csv").out.splitlines()]
     assert [row[0] for row in listed if row[2] == "True"] == ["ns2"]
@@ -346,7 +346,7 @@ def _damage(damage: str) -> None:
 def test_config_check_of_certificates(cluster: Qdns, damage: str, code: int, message: str) -> None:
     _damage(damage)
     result = cluster("config", "check", "--node", "ns1")
-    assert code == result.code
+    assert result.code == code
     assert message in result.err
 
 
@@ -356,9 +356,9 @@ def test_zones_share_the_name_servers_of_the_first_public_one(qdns: Qdns) -> Non
     )
     first, *others = load("cluster.toml", {}, "ns1").zones
     assert node_rrset(from_text("ns1.example.com"), "ns1", "192.0.2.1") in first.rrsets
-    assert [(first.settings.nameservers, ())] * 2 == [
-        (zone.settings.nameservers, zone.rrsets) for zone in others
-    ]
+    assert [(zone.settings.nameservers, zone.rrsets) for zone in others] == [
+        (first.settings.nameservers, ())
+    ] * 2
     state = apply_entry(State(), 1, Entry(load("cluster.toml", {}, "ns1").seed(), at_ms=0)).state
     second = from_text("second.com")
     assert first.settings.nameservers == default_name_servers(state, second, has_tenant=lambda _name: False)

@@ -94,7 +94,7 @@ def test_renew_keeps_hosts(cluster: Qdns) -> None:
     assert result.code == 0
     assert "tls/api/ns1.key for its API" in result.out
     assert cluster("cert", "renew", "ns1").code == 0
-    assert before != print_of("tls/api/ns1.pem")
+    assert print_of("tls/api/ns1.pem") != before
     assert set(hosts()) == {"192.0.2.1", "2001:db8::1", "ns1", "ns1.example.org"}
     assert len(list(Path("tls/api/old").iterdir())) == 4
     certificate_end("ns1")
@@ -131,7 +131,7 @@ def test_issue_needs_address_of_node(cluster: Qdns) -> None:
 def test_invalid_hosts(cluster: Qdns, words: tuple[str, ...]) -> None:
     before = print_of("tls/ns1.pem")
     assert cluster("cert", *words).code == 2
-    assert before == print_of("tls/ns1.pem")
+    assert print_of("tls/ns1.pem") == before
 
 
 def test_certificates_of_other_ca_are_not_replaced(cluster: Qdns) -> None:
@@ -144,7 +144,7 @@ def test_certificates_of_other_ca_are_not_replaced(cluster: Qdns) -> None:
     Path("cluster.toml").write_text(text.replace('ca = "tls/ca.pem" }', 'ca = "tls/other.pem" }'))
     before = print_of("tls/api/ns2.pem")
     assert cluster("cert", "renew", "ns2").code == 0
-    assert before == print_of("tls/api/ns2.pem")
+    assert print_of("tls/api/ns2.pem") == before
     result = cluster("cert", "renew", "ns2", "--api-host", "a")
     assert result.code == 2
     assert "needs [api] tls with certificates of this CA" in result.err

@@ -91,7 +91,7 @@ def test_configuration_of_the_voter_writes_nothing_elsewhere(
 ) -> None:
     voter.admission["configuration"] = CONFIGURATION.replace(old, new.replace("ROOT", str(root)))
     assert run_join(root / "etc") in (ExitCode.CONFLICT, ExitCode.CONFIG)
-    assert {join.ATTEMPT_NAME} == files_in(root)
+    assert files_in(root) == {join.ATTEMPT_NAME}
     assert voter.paths[-1] == "/v1/join/cancel"
 
 
@@ -109,7 +109,7 @@ def test_configuration_of_the_voter_writes_nothing_elsewhere(
 def test_bad_admission_is_undone(voter: FakeVoter, root: Path, changes: dict[str, Any]) -> None:
     voter.admission |= changes
     assert run_join(root / "etc") == ExitCode.CONFLICT
-    assert {join.ATTEMPT_NAME} == files_in(root)
+    assert files_in(root) == {join.ATTEMPT_NAME}
     assert voter.paths[-1] == "/v1/join/cancel"
 
 

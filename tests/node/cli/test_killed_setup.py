@@ -46,4 +46,4 @@ def test_secrets_stay_if_the_configuration_was_moved(
     secret = (out / "secrets/encryption").read_bytes()
     (out / "cluster.toml").rename(out / "moved.toml")
     assert main(words) != 0
-    assert secret == (out / "secrets/encryption").read_bytes()
+    assert (out / "secrets/encryption").read_bytes() == secret

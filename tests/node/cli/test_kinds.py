@@ -75,7 +75,7 @@ def test_set_replaces_only_the_given_keys(run_commands: Any, cluster: Any) -> No
     )
     assert [result.code for result in results] == [0, 0]
     catalog = cluster.state.catalogs[from_text("c.invalid")].spec
-    assert catalog == CATALOG.spec(catalog.name, ("*.org",), (("a.*", "one"), ("b.*", "two")), ())
+    assert CATALOG.spec(catalog.name, ("*.org",), (("a.*", "one"), ("b.*", "two")), ()) == catalog
 
 
 def test_set_does_not_overwrite_a_secret_with_its_placeholder() -> None:

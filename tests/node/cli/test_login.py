@@ -78,7 +78,7 @@ def test_wrong_token_keeps_former_login(qdns: Qdns, https: Https, monkeypatch: p
     def check(url: str) -> None:
         for secret, code in ((SECRET, 0), ("wrong", 5)):
             monkeypatch.setattr("sys.stdin", io.StringIO(secret))
-            assert code == qdns("login", url, "--ca", "ca.pem", "--token-file", "-").code
+            assert qdns("login", url, "--ca", "ca.pem", "--token-file", "-").code == code
         assert SECRET in STORED.read_text()
 
     https(check)
@@ -97,7 +97,7 @@ def test_unknown_ca_needs_its_fingerprint(qdns: Qdns, https: Https) -> None:
         Path("ca.pem").write_bytes(real_ca + create_ca("attacker").certificate + Path("api.pem").read_bytes())
         assert "PRIVATE" not in httpx.get(f"{url}/ca.pem", verify=False).text
         assert qdns(*words, "--fingerprint", real).code == 0
-        assert real_ca == STORED.with_name("login-ca.pem").read_bytes()
+        assert STORED.with_name("login-ca.pem").read_bytes() == real_ca
 
     https(check)
 

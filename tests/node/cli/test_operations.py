@@ -94,9 +94,9 @@ def test_requests(words: tuple[str, ...], method: str, path: str, body: Any, qdn
     assert result.code == 0
     assert result.err == ""
     (request,) = node.writes
-    assert method == request.method
-    assert path == request.target
-    assert body == request.body
+    assert request.method == method
+    assert request.target == path
+    assert request.body == body
 
 
 def test_failover(qdns: Qdns, serve: Serve) -> None:

@@ -184,4 +184,4 @@ def test_help_fits(name: str, qdns: Qdns) -> None:
 
 @pytest.mark.parametrize(("state", "text"), [("ready", "1 node"), ("starting", "0 of 1 node")])
 def test_single_node_is_counted_in_the_singular(state: str, text: str) -> None:
-    assert text == running_text([NodeStatus("ns1", state=state)])
+    assert running_text([NodeStatus("ns1", state=state)]) == text

@@ -82,7 +82,7 @@ def test_printed_command_has_api_and_token_options(
 
 def test_command_aliases(qdns: Qdns, serve: Serve) -> None:
     node = serve("healthy")
-    assert f"quorumdns {version()}\n" == qdns("--version").out
+    assert qdns("--version").out == f"quorumdns {version()}\n"
     for word in ("rm", "remove", "delete"):
         node.requests.clear()
         qdns("record", word, "www.example.com", "A")

@@ -166,7 +166,7 @@ def test_query_errors(code: int, words: tuple[str, ...], message: str, qdns: Qdn
     serve(with_dns(None, None, None))
     result = qdns("query", *words)
     assert message in result.err
-    assert code == result.code
+    assert result.code == code
 
 
 @pytest.mark.parametrize("words", [(f"{'x' * 64}.example.com",), ("www.example.com", "BOGUS")])

@@ -67,8 +67,8 @@ def send_with(urls: str, *script: Any) -> tuple[Any, str, list[float]]:
 )
 def test_order_of_nodes_and_outcome(urls: str, script: list[Any], result: Any, contacted: str) -> None:
     outcome, order, _ = send_with(urls, *script)
-    assert str(result) == str(outcome)
-    assert contacted == order
+    assert str(outcome) == str(result)
+    assert order == contacted
 
 
 def test_pause_before_same_node() -> None:
@@ -160,7 +160,7 @@ def test_missing_token_for_other_nodes_does_not_hide_the_cause(
     own = serve(scene("degraded") | {path: problem(503, code, "there is no quorum")})
     other = serve(scene("degraded") | {path: refusal})
     result = qdns(*words, "--api", f"{own.url},{other.url}")
-    assert exit_code == result.code
+    assert result.code == exit_code
     assert "there is no quorum" in result.err
     assert "token" not in result.err
     assert qdns(*words, "--api", f"{other.url},{own.url}").code == ExitCode.FORBIDDEN

@@ -52,7 +52,7 @@ def test_run(qdns: Qdns, arguments: list[Any]) -> None:
 def test_restore(qdns: Qdns, arguments: list[Any]) -> None:
     words = ("restore", "-c", str(DATA / "cluster.toml"), "--node", "ns2")
     qdns(*words, "prod.qdns", "--cluster", "prod")
-    assert {"restore": Path("prod.qdns"), "restore_cluster": "prod"} == arguments[1]
+    assert arguments[1] == {"restore": Path("prod.qdns"), "restore_cluster": "prod"}
     assert qdns(*words, "--cluster", "prod").code == 2
 
 
@@ -60,7 +60,7 @@ def test_dev(qdns: Qdns, arguments: list[Any]) -> None:
     result = qdns("dev")
     assert result.code == 70
     assert result.out.splitlines()[0] == "  Dashboard  http://127.0.0.1:7380/"
-    assert [DevSettings(None)] == arguments
+    assert arguments == [DevSettings(None)]
 
 
 @pytest.mark.usefixtures("arguments")
@@ -117,7 +117,7 @@ def test_commands_beside_dev_need_address(qdns: Qdns, monkeypatch: pytest.Monkey
         result = qdns("zone", "delete", "example.org", "--yes")
         assert result.code == 2
         assert "QDNS_API=http://127.0.0.1:7380" in result.err
-        assert (stored_url,) == Session(Settings(api=stored_url)).client.urls
+        assert Session(Settings(api=stored_url)).client.urls == (stored_url,)
         Path("cluster.toml").write_text(f'[[nodes]]\napi = "{stored_url}"\n')
         assert "qdns dev is running" in qdns("zone", "list").err
         (marker,) = set(path.parent.iterdir()) - {path}
@@ -132,4 +132,4 @@ def test_commands_beside_dev_need_address(qdns: Qdns, monkeypatch: pytest.Monkey
 
 def test_dev_options(qdns: Qdns, arguments: list[Any]) -> None:
     qdns("dev", "--with-demo", "--data", "data", "--dns-port", "0", "--api-port", "1234")
-    assert [DevSettings(Path("data"), 0, 1234, with_demo=True)] == arguments
+    assert arguments == [DevSettings(Path("data"), 0, 1234, with_demo=True)]

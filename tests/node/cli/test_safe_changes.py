@@ -99,7 +99,7 @@ def test_drill_lists_all_refusals(run_commands: RunCommands, cluster: FakeCluste
     text, document = run_commands(f"endpoint drain {ONE} --dry-run", f"endpoint drain {ONE} --dry-run --json")
     assert ExitCode.CONFLICT == text.code == document.code
     refusals = [f"this would leave {name}.example.org without a healthy endpoint" for name in "ab"]
-    assert refusals == json.loads(document.out)["refusals"]
+    assert json.loads(document.out)["refusals"] == refusals
     assert all(refusal in text.err for refusal in refusals)
     assert f"  a.example.org A   {ONE} -> none\n" in text.out
     assert f"  www.example.org A   {ONE}, {TWO} -> {TWO}\n" in text.out
@@ -202,10 +202,10 @@ def test_drill_warns_if_a_failure_would_start_fail_open(
         cluster.vote(address, True, fqdn=shop)
     [drill] = run_commands(f"endpoint drain shop.example.org/site:{site} --dry-run")
     assert drill.code == ExitCode.DIFFERENT
-    assert is_warned == (f"fail-open keeps them in DNS, because fail_open is {fail_open}" in drill.err)
+    assert (f"fail-open keeps them in DNS, because fail_open is {fail_open}" in drill.err) == is_warned
     for endpoint in cluster.state.services[shop].service.endpoints:
         cluster.vote(endpoint.key, endpoint.site != site, fqdn=shop)
-    assert is_warned == cluster.state.services[shop].fail_open
+    assert cluster.state.services[shop].fail_open == is_warned
 
 
 def test_drill_counts_the_addresses_of_a_host_name(run_commands: RunCommands) -> None:

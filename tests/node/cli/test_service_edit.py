@@ -93,7 +93,7 @@ def test_edit(editor: Editor, qdns: Qdns, serve: Serve) -> None:
     assert sent.target == PATH
     assert sent.headers["if-match"] == '"48001"'
     assert sent.headers["qdns-reason"] == "flaps"
-    assert scene("degraded")[f"GET {PATH}"]["definition"] | {"fall": 5} == sent.body
+    assert sent.body == scene("degraded")[f"GET {PATH}"]["definition"] | {"fall": 5}
     assert editor.drafts_left() == []
 
 
@@ -298,7 +298,7 @@ def test_api_accepts_definition() -> None:
         endpoints = tuple((each.key, EndpointState()) for each in service.endpoints)
         state = ServiceState(service, endpoints, (), fail_open=False, index=1)
         row = json.loads(encode(full_row(state)))
-        assert service == read(Service, row["definition"] | {"fqdn": row["fqdn"]}, DocumentErrors())
+        assert read(Service, row["definition"] | {"fqdn": row["fqdn"]}, DocumentErrors()) == service
 
 
 def test_only_a_changed_check_is_tested(qdns: Qdns, serve: Serve, editor: Editor) -> None:

@@ -26,7 +26,7 @@ def test_results(code: int, expected: str, second: dict[str, Any], qdns: Qdns, s
     nodes = [{"name": "ns1", "probes": [UP], "error": ""}, {"name": "ns2", **second}]
     serve({"POST /v1/services/www.example.org/test": {"service": "www.example.org", "nodes": nodes}})
     result = qdns("service", "test", "www.example.org")
-    assert code == result.code
+    assert result.code == code
     assert expected in " ".join((result.out + result.err).split())
 
 
@@ -38,5 +38,5 @@ def test_changed_check_that_fails_everywhere(
     test = {"service": "www.example.org", "nodes": [{"name": "ns1", "probes": probes, "error": ""}]}
     monkeypatch.setattr(first_results, "request_test", lambda *_: decode(ServiceTestRow, test))
     (result,) = run_commands(f"service set www.example.org --check tcp://{{}}:81 {option}")
-    assert code == result.code
-    assert bool(code) == ("fails on all endpoints" in result.err)
+    assert result.code == code
+    assert ("fails on all endpoints" in result.err) == bool(code)

@@ -15,14 +15,14 @@ def test_node_gets_only_hash_of_token(qdns: Qdns, serve: Serve) -> None:
     assert result.code == 0
     secret = result.out.removesuffix("\n")
     assert secret.startswith("qdns_ci_")
-    assert len("qdns_ci_") + 64 == len(secret)
+    assert len(secret) == len("qdns_ci_") + 64
     sent = node.writes[-1]
     digest = hashlib.sha256(secret.encode()).hexdigest()
     assert sent.body == {"sha256": digest, "scopes": ["acme", "read"], "expires_in_s": 7_776_000}
     assert sent.headers["if-none-match"] == "*"
     assert sent.headers["qdns-reason"] == "pipeline"
     assert secret not in result.err + json.dumps(sent.headers)
-    assert secret != qdns("token", "create", "ci", "--scope", "read").out.strip()
+    assert qdns("token", "create", "ci", "--scope", "read").out.strip() != secret
 
 
 def test_short_secret_fits_router(qdns: Qdns, serve: Serve) -> None:

@@ -37,7 +37,7 @@ def test_secrets_come_from_the_running_process(tmp_path: Path) -> None:
     with subprocess.Popen(["/bin/cat"], stdin=subprocess.PIPE, env=environ) as service:
         result = run_check(config, "--pid", str(service.pid))
     assert result.returncode == _NOTHING_COMPARED, result.stderr
-    assert before == set(tmp_path.rglob("*"))
+    assert set(tmp_path.rglob("*")) == before
 
 
 def test_files_are_read_with_the_rights_of_the_running_process() -> None:

@@ -447,7 +447,7 @@ def test_drain_waits_only_for_answers_with_its_address(
         f"wait {address} --dry-run --json",
     )
     assert f"clients notice within about {format_wait(seconds)} " in drained.out
-    assert seconds + 1 == json.loads(waited.out)["cached"]["left_s"]
+    assert json.loads(waited.out)["cached"]["left_s"] == seconds + 1
     (repeated,) = run_commands(f"endpoint drain */{address} --wait expired")
     assert repeated.code == 0
     assert sleeper.sleeps == [seconds + 1]
@@ -533,7 +533,7 @@ def test_drain_everywhere_counts_the_cname_that_an_alias_replaced(
         f"endpoint drain */{ENDPOINT} --wait expired",
     )
     assert [result.err for result in results if result.code] == []
-    assert seconds + 1 == sum(sleeper.sleeps)
+    assert sum(sleeper.sleeps) == seconds + 1
 
 
 @pytest.mark.parametrize(("target", "seconds"), [("lb.example.net.", 1800), ("www.example.org.", 30)])
@@ -546,7 +546,7 @@ def test_drain_counts_the_cname_that_an_outer_service_replaced(
         f"endpoint drain www.example.org/{ENDPOINT} --wait expired",
     )
     assert [result.err for result in results if result.code] == []
-    assert seconds + 1 == sum(sleeper.sleeps)
+    assert sum(sleeper.sleeps) == seconds + 1
 
 
 def test_replaced_cname_outlasts_a_cname_service(
@@ -704,7 +704,7 @@ def test_new_name_waits_for_the_negative_ttl(
     assert soa is not None
     (result,) = run_commands("record add new.example.org A 192.0.2.8 --ttl 1d --wait expired")
     assert result.code == 0
-    assert [negative_ttl(soa) + 1] == sleeper.sleeps
+    assert sleeper.sleeps == [negative_ttl(soa) + 1]
     assert "negative responses of example.org" in result.out
 
 

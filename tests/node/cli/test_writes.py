@@ -206,9 +206,9 @@ def test_requests(words: tuple[str, ...], method: str, path: str, body: Any, qdn
     node = serve(scene("degraded") | {f"{method} {path}": ok})
     assert qdns(*words).code == 0
     (sent,) = (each for each in node.writes if not each.target.endswith(("/test", "?dry_run=true")))
-    assert method == sent.method
-    assert path == sent.target
-    assert body == sent.body
+    assert sent.method == method
+    assert sent.target == path
+    assert sent.body == body
 
 
 @pytest.mark.parametrize(
@@ -218,7 +218,7 @@ def test_unquoted_text(values: tuple[str, ...], is_told: bool, qdns: Qdns, serve
     """The shell makes two records of two words."""
     serve(scene("degraded") | {f"PATCH {TXT}": {"index": 1, "serial": 1, "changed": True}})
     done = qdns("record", "add", "example.net", "TXT", *values)
-    assert is_told == ("for a single one use quotes: 'hello world'" in done.out)
+    assert ("for a single one use quotes: 'hello world'" in done.out) == is_told
 
 
 def test_changed_endpoint_keeps_its_other_settings(qdns: Qdns, serve: Serve) -> None:

@@ -345,8 +345,9 @@ def test_import_from_etcd(run_commands: RunCommands, cluster: FakeCluster) -> No
         assert zone.get(from_text(name, com) if name == "@" else from_text(f"{name}.example.com"), type_), name
     host = from_text("host.example.com")
     assert len(zone.nodes[host].rrsets[0].rdatas) == 2
-    assert {LeaseKey(com, from_text("tmp.example.com"), AAAA): 30, LeaseKey(com, host): 60} == {
-        key: lease.ttl_s for key, lease in cluster.state.leases.items()
+    assert {key: lease.ttl_s for key, lease in cluster.state.leases.items()} == {
+        LeaseKey(com, from_text("tmp.example.com"), AAAA): 30,
+        LeaseKey(com, host): 60,
     }
     assert cluster.state.zones[ORG].get(from_text("extra.example.org"), A) is not None
     assert cluster.state.zones[ORG].get(from_text("www.example.org"), A) is not None

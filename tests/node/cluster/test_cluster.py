@@ -112,7 +112,7 @@ def test_write_waits_for_dns() -> None:
         assert isinstance(refused, Committed)
         assert isinstance(refused.result, Refused)
         assert not await cluster.wait_applied(first.index, 1.0)
-        assert [first.index, None, None] == waits
+        assert waits == [first.index, None, None]
 
     with_cluster(scenario)
 
@@ -196,7 +196,7 @@ def test_listeners_get_changes() -> None:
         count = len(notified)
         end()
         await cluster.propose(PutZone(from_text("example.net"), SETTINGS))
-        assert count == len(notified)
+        assert len(notified) == count
 
     with_cluster(scenario)
 
@@ -206,7 +206,7 @@ def test_digest() -> None:
         before = cluster.digest()
         await cluster.propose(SEED)
         after = cluster.digest()
-        assert before != after
+        assert after != before
         assert (cluster.state.index, after[1]) == after
 
     with_cluster(scenario)
@@ -286,7 +286,7 @@ def test_snapshot_restores_state() -> None:
     for broken in ([], [b"".join(pieces)[:-3]], [b"\xff" * 100]):
         with pytest.raises(BadSnapshot):
             third.prepare(broken)
-    assert State() == third.state
+    assert third.state == State()
 
 
 def test_node_without_signing_secret_stops() -> None:
@@ -327,7 +327,7 @@ def test_refused_entry_notifies_waiters(monkeypatch: pytest.MonkeyPatch) -> None
     machine_ = Machine(changes.append)
     monkeypatch.setattr(machine, "apply_entry", lambda *_: 1 / 0)
     machine_.apply(1, encode(Entry(SEED, 0)))
-    assert [Changed()] == changes
+    assert changes == [Changed()]
 
 
 def test_too_many_changes_are_merged() -> None:
@@ -369,7 +369,7 @@ def test_entries_of_one_turn_are_notified_together() -> None:
         cluster.subscribe(listen)
         await asyncio.to_thread(asyncio.run, turn())
         await all_is_told.wait()
-        assert [Changed(services=tuple(fqdns))] == notified
+        assert notified == [Changed(services=tuple(fqdns))]
 
     with_cluster(scenario)
 
@@ -398,9 +398,9 @@ def test_digest_belongs_to_its_index_while_the_event_loop_is_behind() -> None:
         before = cluster.digest()
         cluster._raft.propose(encode(Entry(PutZone(from_text("example.net"), SETTINGS), 1)), 5.0)
         wait_until(lambda: cluster.status().applied_index > before[0], "applied")  # blocks the event loop
-        assert before == cluster.digest()
+        assert cluster.digest() == before
         assert await cluster.wait_applied(before[0] + 1, 5.0)
-        assert before[1] != cluster.digest()[1]
+        assert cluster.digest()[1] != before[1]
 
     with_cluster(scenario)
 
@@ -449,7 +449,7 @@ def test_unconfirmed_time_does_not_reach_a_signed_zone(
         monkeypatch.setattr(cluster._raft, "status", lambda: status)
         outcome = await cluster.propose(UnsignZone(ZONE, 4_000_000_000))
         assert isinstance(outcome, NotCommitted)
-        assert reason == outcome.reason
+        assert outcome.reason == reason
 
     with_cluster(scenario)
 
@@ -481,7 +481,7 @@ def test_a_full_queue_does_not_hide_a_lost_majority(has_quorum: bool, reason: st
         ):
             outcome = await cluster.propose(SEED, has_small_budget=True)
         assert isinstance(outcome, NotCommitted)
-        assert reason == outcome.reason
+        assert outcome.reason == reason
 
     with_cluster(scenario)
 
@@ -582,7 +582,7 @@ def test_records_of_a_class_need_memory() -> None:
         assert before + 1_000 < cluster.memory_use().needed_bytes
         assert added_bytes(cluster.state, ChangeClassRRset(key, (PutRRset(host("old", "192.0.2.2")),))) == 0
         await cluster.propose(ChangeClassRRset(key, (DeleteRRset(name, A),)))
-        assert before == cluster.memory_use().needed_bytes
+        assert cluster.memory_use().needed_bytes == before
 
     with_cluster(scenario)
 
@@ -612,7 +612,7 @@ def test_memory_of_an_import_counts_once() -> None:
         assert before < staged == cluster.memory_use().needed_bytes
         from_snapshot = MemoryEstimate()
         from_snapshot.state_changed(cluster.state, None)
-        assert staged == from_snapshot.needed_bytes
+        assert from_snapshot.needed_bytes == staged
 
     with_cluster(scenario)
 

@@ -81,7 +81,7 @@ def test_start(machine: Machine, cluster: Any, answers: tuple[bool, ...]) -> Non
     for seconds in (0, freshness.LEADER_WAIT_S, freshness.CATCH_UP_WAIT_S):
         machine.run_for(seconds)
         seen.append(node.has_data())
-    assert answers == tuple(seen)
+    assert tuple(seen) == answers
 
 
 def test_new_node_that_halts_while_it_catches_up_does_not_answer(machine: Machine) -> None:
@@ -166,7 +166,7 @@ def test_node_stays_behind_until_it_has_caught_up(machine: Machine) -> None:
         status = replace(LEFT_OUT, has_quorum=True, commit_index=9, applied_index=applied_index)
         cluster.status = lambda status=status: status
         node.update()
-        assert is_behind == node.is_expired()
+        assert node.is_expired() == is_behind
 
 
 def test_news_of_a_raft_thread_that_hangs_does_not_count(machine: Machine) -> None:
@@ -196,7 +196,7 @@ def test_restart_of_the_machine(machine: Machine, tmp_path: Path, off_s: float, 
     after = LeaderContact(tmp_path / "contact")
     assert after.age_s() == 100
     machine.run_for(HOUR_S)
-    assert 100 + HOUR_S + counted_s == after.age_s()
+    assert after.age_s() == 100 + HOUR_S + counted_s
     after.save()
     machine.unix_s -= off_s  # a corrected clock leaves no trace
     assert LeaderContact(tmp_path / "contact").age_s() == 100 + HOUR_S
@@ -236,7 +236,7 @@ def test_node_knows_which_changes_it_got_late(tmp_path: Path) -> None:
     receive(late_ms=30_000)  # it was made while the process did not run
     log.do(PutService(service("192.0.2.1", ttl=8)))
     receive(late_ms=100)
-    assert [Delay(1, 2, 31_000)] == node.find_delays(log.state)
+    assert node.find_delays(log.state) == [Delay(1, 2, 31_000)]
     for ttl in range(9, 10 + freshness.DELAYS_MAX):
         log.do(PutService(service("192.0.2.1", ttl=ttl)))
         receive(late_ms=40_000)
@@ -245,7 +245,7 @@ def test_node_knows_which_changes_it_got_late(tmp_path: Path) -> None:
     assert len(others) == freshness.DELAYS_MAX - 1
     asyncio.run(node.save())
     restarted = Freshness(cluster, lambda: None, tmp_path / "contact")
-    assert first == restarted.find_delays(log.state)[0]
+    assert restarted.find_delays(log.state)[0] == first
 
 
 @pytest.mark.parametrize(

@@ -66,11 +66,11 @@ def test_votes_of_unreachable_node_are_cleared_after_lease(clock: Clock) -> None
     before = log.proposed
     tasks = leader_tasks(log, clock)
     asyncio.run(tasks.run_once())
-    assert before == log.proposed
+    assert log.proposed == before
     clock.now_s += 7.0
     asyncio.run(tasks.run_once())
     asyncio.run(tasks.run_once())
-    assert (*before, ClearVotes("ns2")) == log.proposed
+    assert log.proposed == (*before, ClearVotes("ns2"))
 
 
 def test_endless_schedule_does_not_keep_the_votes_of_an_unreachable_node(clock: Clock) -> None:
@@ -100,7 +100,7 @@ def test_refused_seed_is_repeated_after_state_change(clock: Clock) -> None:
     assert list(log.proposed) == [bad]
     asyncio.run(log.propose(SetFormat(1)))
     asyncio.run(tasks.run_once())
-    assert [bad, SetFormat(1), bad] == list(log.proposed)
+    assert list(log.proposed) == [bad, SetFormat(1), bad]
 
 
 def test_too_large_seed_is_logged_once(clock: Clock) -> None:
@@ -170,7 +170,7 @@ def test_former_records_go_only_by_the_agreed_time(clock: Clock) -> None:
     tasks = leader_tasks(log, clock)
     clock.now_s += 60
     asyncio.run(tasks.run_once())
-    assert ended == log.state.former_records
+    assert log.state.former_records == ended
     log.role = LEADER
     asyncio.run(tasks.run_once())
     assert not log.state.former_records
@@ -207,4 +207,4 @@ def test_votes_stay_if_the_status_changes_during_a_proposal(clock: Clock, later:
     asyncio.run(tasks.run_once())
     clock.now_s += 7.0
     asyncio.run(tasks.run_once())
-    assert [ClearVotes("ns2")] == [command for command in log.proposed if isinstance(command, ClearVotes)]
+    assert [command for command in log.proposed if isinstance(command, ClearVotes)] == [ClearVotes("ns2")]

@@ -125,7 +125,7 @@ def test_expired_record_of_rrset_is_omitted() -> None:
     node.pass_time(11)
     rrset_ = node.served.zones[ZONE].get(HOST, A)
     assert rrset_ is not None
-    assert (bytes([192, 0, 2, 8]),) == rrset_.rdatas
+    assert rrset_.rdatas == (bytes([192, 0, 2, 8]),)
 
 
 def test_lease_of_subtree() -> None:
@@ -143,7 +143,7 @@ def test_lease_of_subtree() -> None:
     assert node.ttl(from_text("ghost.example.org")) == 60
     changed = node.told[-1]
     assert changed is not None
-    assert {HOST, names[2]} == {name for _, name in changed.names}
+    assert {name for _, name in changed.names} == {HOST, names[2]}
     assert changed.zones == (ZONE,)
 
 
@@ -283,4 +283,4 @@ def test_countdown_makes_no_new_signatures() -> None:
     assert node.ttl() == 1
     signatures = node.state.zones[ZONE].get(HOST, RRSIG)
     assert signatures is not None
-    assert signatures == node.served.zones[ZONE].get(HOST, RRSIG)
+    assert node.served.zones[ZONE].get(HOST, RRSIG) == signatures

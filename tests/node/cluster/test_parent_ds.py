@@ -63,7 +63,7 @@ def test_parent_servers_from_dns_get_no_query_on_loopback(monkeypatch: pytest.Mo
         with contextlib.closing(transport):
             with pytest.raises(DsUnknown, match="is a loopback address"):
                 await find_parent_ds(zone)
-            assert ParentDs() == await find_parent_ds(zone, egress=EgressPolicy([ip_network("127.0.0.1")]))
+            assert await find_parent_ds(zone, egress=EgressPolicy([ip_network("127.0.0.1")])) == ParentDs()
 
     asyncio.run(query())
 
@@ -72,7 +72,7 @@ def test_all_servers_have_the_same_ds() -> None:
     found = with_servers(Server(DS), Server(DS))
     assert {int.from_bytes(rdata[:2]) for rdata in found.rdatas} == {12345}
     assert found.ttl == 600
-    assert ParentDs() == with_servers(Server(), Server(rcode=dns.rcode.NXDOMAIN))
+    assert with_servers(Server(), Server(rcode=dns.rcode.NXDOMAIN)) == ParentDs()
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,7 @@ def test_batch_ends_when_no_more_proposals_come(monkeypatch: pytest.MonkeyPatch)
         assert numbers.start == len(submitted)
         for _ in range(proposal_batch.QUIET_TURNS):
             await asyncio.sleep(0)
-        assert list(range(numbers.stop)) == submitted
+        assert submitted == list(range(numbers.stop))
 
     asyncio.run(propose_one_in_each_turn(range(5)))
     asyncio.run(propose_one_in_each_turn(range(5, 10)))

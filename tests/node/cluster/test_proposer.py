@@ -90,8 +90,8 @@ def test_lost_outcome_is_resolved_by_retry() -> None:
     before = replica.state
     (outcome,) = propose_all(replica, put())
     assert isinstance(outcome, Committed)
-    assert Accepted(before.index + 1, True, serial(before) + 1) == outcome.result
-    assert before.index + 1 == outcome.index
+    assert outcome.result == Accepted(before.index + 1, True, serial(before) + 1)
+    assert outcome.index == before.index + 1
     assert len(replica.attempts) == 3
     assert serial(replica.state) == serial(before) + 1
     assert len({each.request_id for each in replica.attempts}) == 1

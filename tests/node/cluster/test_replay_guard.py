@@ -164,7 +164,7 @@ def test_newer_data_is_refused(settings: RaftSettings, tmp_path: Path, monkeypat
     become_next_version(monkeypatch, refuses_zones=False)
     with pytest.raises(RaftError, match=r"has format 2, .* up to 1: upgrade this node"):
         guard_start(settings, NO_KEYRING)
-    assert before == files(tmp_path)
+    assert files(tmp_path) == before
 
 
 @pytest.mark.parametrize("snapshot_entries", [2, 1000])

@@ -143,7 +143,7 @@ def test_a_roll_over_follows_the_ds() -> None:
     old = scene.sign().keys[0]
     scene.ds = frozenset({old.ds(ZONE)})
     scene.run()
-    assert (old.tag,) == scene.state.signing[ZONE].ds_tags
+    assert scene.state.signing[ZONE].ds_tags == (old.tag,)
     new = KEYRING.new_key(ZONE)
     scene.do(RollKey(ZONE, new, scene.now_s))
     scene.ds = None
@@ -169,8 +169,8 @@ def test_zones_below_a_signed_one_are_delegated() -> None:
     scene.do(SignZone(child, key, scene.now_s))
     scene.run(DAY_S)
     scene.run()
-    assert (key.ds(child),) == scene.state.zones[ZONE].get(child, DS).rdatas
-    assert (key.tag,) == scene.state.signing[child].ds_tags
+    assert scene.state.zones[ZONE].get(child, DS).rdatas == (key.ds(child),)
+    assert scene.state.signing[child].ds_tags == (key.tag,)
 
 
 def test_a_zone_below_a_delegation_has_its_ds_elsewhere() -> None:
@@ -225,7 +225,7 @@ def test_a_leader_whose_time_is_a_little_behind_changes_nothing(seconds: int) ->
     before = scene.state.signing
     scene.tasks = SigningTasks(scene, {}, scene.find_ds, lambda: 0.0)  # type: ignore[arg-type]
     scene.run(seconds)
-    assert before[ZONE].time_s == scene.state.signing[ZONE].time_s
+    assert scene.state.signing[ZONE].time_s == before[ZONE].time_s
 
 
 def test_nothing_is_signed_without_an_agreed_time() -> None:
@@ -329,7 +329,7 @@ def test_slow_parent_does_not_delay_the_ds_of_other_zones() -> None:
 
     run_virtually(main)
     assert sorted(quick) == sorted(zone for zone in asked if zone in quick)
-    assert len(quick) + DS_QUERIES_PER_PARENT_MAX == len(asked)
+    assert len(asked) == len(quick) + DS_QUERIES_PER_PARENT_MAX
 
 
 def test_the_old_algorithm_stays_while_any_ds_has_it() -> None:
@@ -349,7 +349,7 @@ def test_the_old_algorithm_stays_while_any_ds_has_it() -> None:
     scene.ds = frozenset({new.ds(ZONE)})
     for _ in range(5):
         scene.run(DAY_S)
-    assert (new,) == scene.state.signing[ZONE].keys
+    assert scene.state.signing[ZONE].keys == (new,)
 
 
 def test_the_old_algorithm_signs_again_without_pauses_when_its_ds_returns() -> None:

@@ -61,7 +61,7 @@ def test_helixdns_example(cluster: FakeCluster) -> None:
     rrset = cluster.state.zones[from_text("example.com")].get(from_text("foo.example.com"), A)
     assert rrset is not None
     assert rrset.ttl == 5
-    assert (bytes([123] * 4),) == rrset.rdatas
+    assert rrset.rdatas == (bytes([123] * 4),)
 
 
 def test_name_without_zone(api: Api) -> None:
@@ -105,7 +105,7 @@ def test_get_set_delete(api: Api) -> None:
 def test_values(api: Api, key: str, value: str, shown: str) -> None:
     """Values of each type are read and shown as HelixDNS does; labels may be written in any case."""
     assert set_(api, key, value).status_code == 201
-    assert shown == api.get(f"{KEYS}{key}").json()["node"]["value"]
+    assert api.get(f"{KEYS}{key}").json()["node"]["value"] == shown
 
 
 def test_srv_and_soa_are_json(api: Api) -> None:
@@ -154,7 +154,7 @@ def test_bad_keys_and_values(api: Api, key: str, value: str, status: int, code: 
     """What cannot be stored is refused when it is written, with a readable cause."""
     before = api.cluster.state.zones
     refused = set_(api, key, value)
-    assert (status, code) == error(refused)
+    assert error(refused) == (status, code)
     assert cause in refused.json()["cause"]
     assert before is api.cluster.state.zones
 
@@ -300,7 +300,7 @@ def test_delete_a_directory(api: Api) -> None:
     assert error(api.call("DELETE", f"{KEYS}/org/example/a")) == (403, 102)
     index = api.cluster.state.index
     assert api.call("DELETE", f"{KEYS}/org/example/a?recursive=true").status_code == 200
-    assert index + 1 == api.cluster.state.index
+    assert api.cluster.state.index == index + 1
     assert error(api.get(f"{KEYS}/org/example/a")) == (404, 100)
     assert api.get(f"{KEYS}/org/example/e/TXT").status_code == 200
     assert error(api.call("DELETE", f"{KEYS}/org?recursive=true")) == (403, 107)
@@ -390,7 +390,7 @@ def test_keys_round_trip(parts: list[bytes], type_: str) -> None:
     raw = "/".join(quote(step, safe="") for step in key_text(name, number).split("/"))
     key = read_key(raw.removeprefix("/"))
     assert to_text(name) == to_text(key.name)
-    assert number == key.type
+    assert key.type == number
 
 
 @given(st.text(max_size=60))
@@ -492,10 +492,10 @@ def test_value_does_not_replace_directory(api: Api) -> None:
 def test_members(api: Api) -> None:
     """/v2/machines, /v2/members/leader and /v2/stats/self answer as python-etcd and etcdctl read them."""
     machines = api.get("/v2/machines").text
-    assert machines == ", ".join(f"http://127.0.0.{number}:{CLOSED_PORT}" for number in (1, 2, 3))
+    assert ", ".join(f"http://127.0.0.{number}:{CLOSED_PORT}" for number in (1, 2, 3)) == machines
     leader = api.get("/v2/stats/self").json()["leaderInfo"]["leader"]
     assert leader == "ns1"
-    assert leader == api.get("/v2/members/leader").json()["id"]
+    assert api.get("/v2/members/leader").json()["id"] == leader
     api.cluster.replica = replace(api.cluster.replica, leader=None)
     assert error(api.get("/v2/members/leader")) == (503, 301)
 

@@ -58,19 +58,22 @@ def test_records_are_listed_as_adjusted(api: Api, type_: str, given: str, listed
     assert change(api, create=[desired]) == 204
     assert desired in api.get(RECORDS).json()
     assert change(api, delete=[desired]) == 204
-    assert before == api.get(RECORDS).json()
+    assert api.get(RECORDS).json() == before
 
 
 def test_wrong_records_neither_block_nor_delete_others(api: Api) -> None:
     present = adjust(api, rrset("app.example.org", "A", "192.0.2.1"))
     assert change(api, create=[*present, rrset("a-example.org", "TXT", "owner")]) == 204
-    assert present == adjust(
-        api,
-        rrset("app.example.org", "A", "192.0.2.300"),
-        rrset("example.org", "CNAME", "lb.example.net"),
-        rrset("www.example.org", "A", "192.0.2.1"),
-        rrset("example.net", "A", "192.0.2.1"),
-        rrset("a..example.org", "A", "192.0.2.1"),
+    assert (
+        adjust(
+            api,
+            rrset("app.example.org", "A", "192.0.2.300"),
+            rrset("example.org", "CNAME", "lb.example.net"),
+            rrset("www.example.org", "A", "192.0.2.1"),
+            rrset("example.net", "A", "192.0.2.1"),
+            rrset("a..example.org", "A", "192.0.2.1"),
+        )
+        == present
     )
 
 
@@ -106,7 +109,7 @@ def test_set_identifier_is_refused_and_blocks_no_others(api: Api) -> None:
     ],
 )
 def test_status_shows_what_is_left_out(api: Api, desired: dict[str, Any], is_kept: bool, reason: str) -> None:
-    assert int(is_kept) == len(adjust(api, desired, rrset("other-provider.test", "A", "192.0.2.1")))
+    assert len(adjust(api, desired, rrset("other-provider.test", "A", "192.0.2.1"))) == int(is_kept)
     (note,) = notes()
     assert reason in note
     assert "more)" not in note
@@ -119,7 +122,7 @@ def test_changes_apply_together(api: Api) -> None:
     assert change(api, updateOld=[old], updateNew=[new]) == 204
     before = api.get(RECORDS).json()
     assert change(api, create=[rrset("b.example.org", "A", "192.0.2.3"), alias]) == 503
-    assert before == api.get(RECORDS).json()
+    assert api.get(RECORDS).json() == before
     assert change(api, create=[alias], delete=[new]) == 204
 
 

@@ -80,7 +80,7 @@ def test_content_format(api: Api, type_: str, content: str, sentence: str) -> No
 )
 def test_ttl_in_quotes(api: Api, ttl: str, status: int) -> None:
     given = change("REPLACE", "a.example.org.", "A", "192.0.2.6") | {"ttl": ttl}
-    assert status == api.call("PATCH", ZONE_PATH, json={"rrsets": [given]}).status_code
+    assert api.call("PATCH", ZONE_PATH, json={"rrsets": [given]}).status_code == status
     if status == 204:
         assert api.get("/v1/zones/example.org/rrsets/a.example.org/A").json()["ttl"] == 300
 
@@ -200,7 +200,7 @@ def test_one_disabled_record(api: Api) -> None:
     text = api.get(f"{ZONE_PATH}/export").text
     assert '; qdns-disabled: a 60 IN TXT "off"' in text
     assert api.put("/v1/zones/example.org/file", content=text, headers={"Content-Type": "text/dns"}).is_success
-    assert serial == api.cluster.state.zones[ZONE].serial
+    assert api.cluster.state.zones[ZONE].serial == serial
     patch(api, change("EXTEND", name, "TXT", '"new"'))
     assert records(api, name, "TXT") == ['"new"', '"off"', r'"on\;"']
     patch(api, change("PRUNE", name, "TXT", '"new"', '"on;"'))
@@ -336,7 +336,7 @@ def test_token_of_one_zone_gains_nothing(cluster: FakeCluster) -> None:
         (403, "PUT", ZONE_PATH, secondary),
         (403, "PUT", f"{ZONE_PATH}/axfr-retrieve", None),
     ):
-        assert status == api.call(method, path, json=body, headers={"X-API-Key": "qdns_own"}).status_code, path
+        assert api.call(method, path, json=body, headers={"X-API-Key": "qdns_own"}).status_code == status, path
 
 
 def test_rrset_of_service(api: Api) -> None:
@@ -351,7 +351,7 @@ def test_rrset_of_service(api: Api) -> None:
     index = api.cluster.state.index
     rrset["ttl"] = 5
     assert patch(api, rrset | {"changetype": "REPLACE"}).status_code == 204
-    assert index == api.cluster.state.index
+    assert api.cluster.state.index == index
 
 
 def test_service_with_a_host_name_shows_its_addresses(api: Api) -> None:
@@ -380,11 +380,11 @@ def test_service_is_never_changed(api: Api, wanted: dict[str, Any], status: int)
     before = api.cluster.state.services[WWW].service
     alone = patch(api, wanted)
     mixed = patch(api, wanted, change("REPLACE", "a.example.org.", "A", "192.0.2.1"))
-    assert status == alone.status_code
-    assert status == mixed.status_code
+    assert alone.status_code == status
+    assert mixed.status_code == status
     for response in (alone, mixed):
         assert "belongs to the service www.example.org" in f"{response.text} {dict(response.headers)}"
-    assert before == api.cluster.state.services[WWW].service
+    assert api.cluster.state.services[WWW].service == before
     assert (status == 204) == (from_text("a.example.org") in api.cluster.state.zones[ZONE].nodes)
 
 
@@ -399,8 +399,8 @@ def test_service_is_never_changed(api: Api, wanted: dict[str, Any], status: int)
 def test_service_keeps_its_endpoints(api: Api, fields: dict[str, Any], status: int) -> None:
     """Neither a change of only the comments nor an unknown changetype replaces the endpoints of a service."""
     before = api.cluster.state.services[WWW].service
-    assert status == patch(api, {"name": "www.example.org.", "type": "A"} | fields).status_code
-    assert before == api.cluster.state.services[WWW].service
+    assert patch(api, {"name": "www.example.org.", "type": "A"} | fields).status_code == status
+    assert api.cluster.state.services[WWW].service == before
 
 
 def test_unauthorized_is_plain_text(cluster: FakeCluster) -> None:

@@ -30,7 +30,7 @@ def ask(api: Api, method: str, path: str, body: Any = None, status: int = 200) -
         if body is not None
         else api.call(method, path, headers=headers)
     )
-    assert status == answer.status_code, answer.text
+    assert answer.status_code == status, answer.text
     if not answer.content:
         return None
     assert "application/json" in answer.headers["content-type"]

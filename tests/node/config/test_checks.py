@@ -60,7 +60,7 @@ def service(check: str, more: str = "") -> str:
     ],
 )
 def test_kinds_of_checks(text: str, check: Check) -> None:
-    assert check == accepted(service(text)).services[0].check
+    assert accepted(service(text)).services[0].check == check
 
 
 @pytest.mark.parametrize(
@@ -85,12 +85,12 @@ def test_rules() -> None:
     """Rules for votes, and records when all endpoints are down."""
     text = 'rule = "40%"\nmin_voters = 2\nfallback = ["198.51.100.1"]\nfail_open = 1\nmax_answers = 2\n'
     service_ = accepted(service('"{}:1"', text)).services[0]
-    assert Rule("fraction", 40, 2) == service_.rule
+    assert service_.rule == Rule("fraction", 40, 2)
     assert service_.when_down == "fallback"
     assert service_.fallback == ("198.51.100.1",)
     assert service_.fail_open.count == 1
     assert service_.max_answers == 2
-    assert Rule("any") == accepted('[health]\nrule = "any"\n' + service('"{}:1"')).services[0].rule
+    assert accepted('[health]\nrule = "any"\n' + service('"{}:1"')).services[0].rule == Rule("any")
     assert '"most" is not a rule' in errors_of(service('"{}:1"', 'rule = "most"\n'))[0][2]
 
 
@@ -100,9 +100,9 @@ def test_flap_limit_and_failback() -> None:
         accepted(health + service('"{}:1"', text)).services[0]
         for text in ("", "flap_limit = false\n", 'flap_limit = { hold = "1m" }\nfailback = "manual"\n')
     ]
-    assert [FlapLimit(4), None, FlapLimit(6, 600_000, 60_000)] == [each.flap_limit for each in service_]
+    assert [each.flap_limit for each in service_] == [FlapLimit(4), None, FlapLimit(6, 600_000, 60_000)]
     after = Failback("after", 600_000)
-    assert [after, after, Failback("manual")] == [each.failback for each in service_]
+    assert [each.failback for each in service_] == [after, after, Failback("manual")]
     assert "is not a failback setting" in errors_of(service('"{}:1"', 'failback = "soon"\n'))[0][2]
 
 
@@ -132,7 +132,7 @@ def test_credentials_reach_the_prober(tmp_path: Path) -> None:
     secret.write_text("hunter2\n")
     secret.chmod(0o600)
     config = accepted(service(WITH_CREDENTIALS, f'{CREDENTIALS}user = "me"\npassword = "file:{secret}"\n'))
-    assert Check("http", 80, credentials="shop") == config.services[0].check
+    assert config.services[0].check == Check("http", 80, credentials="shop")
     source = credential_sources(config.checks.credentials, {})["shop"]
     assert source.read().authorization == "Basic bWU6aHVudGVyMg=="
 

@@ -62,7 +62,7 @@ def test_addresses_of_nodes(complete):
         Secret(f"file:{config.base}/tls/ns3-api.key"),
         config.base / "tls/api-ca.pem",
     )
-    assert tls == config.api.tls
+    assert config.api.tls == tls
     assert config.nodes[0].dns == ("10.0.0.1:53", "[::1]:53")
 
 
@@ -70,7 +70,7 @@ def test_durations_and_percentages(complete):
     config, _ = complete
     health = config.service_defaults
     assert config.raft.snapshot_every == 5000
-    assert Path("/var/lib/quorumdns") == config.data_dir
+    assert config.data_dir == Path("/var/lib/quorumdns")
     assert config.dns.default_ttl == 7
     assert config.dns.udp_payload == 1400
     assert health.interval_ms == 5000
@@ -93,7 +93,7 @@ def test_zones(complete):
     ]
     assert to_text(zone.settings.contact) == "host\\.master.example.com."
     signing = ZoneDnssecTable(True, "ed25519", ["192.0.2.1:53", "[2001:db8::1]:5353"])
-    assert {zone.zone: signing} == config.signed_zones
+    assert config.signed_zones == {zone.zone: signing}
     assert zone.settings.default_ttl == 3600
     assert zone.settings.negative_ttl == 30
     by_key = {(each.name, each.type): each for each in zone.rrsets}
@@ -109,13 +109,13 @@ def test_zone_settings_from_soa_in_zone_file(complete):
     assert zone.settings.retry_s == 900
     assert zone.settings.expire_s == 1_209_600
     assert zone.settings.negative_ttl == 300
-    assert from_text("ns2.example.net") == zone.settings.nameservers[0]
+    assert zone.settings.nameservers[0] == from_text("ns2.example.net")
     assert {each.type for each in zone.rrsets} == {SOA, NS, A, CNAME}
 
 
 def test_services(complete):
     www, api, db = complete[0].services
-    assert Check(kind="https", port=443, path="/health") == www.check
+    assert www.check == Check(kind="https", port=443, path="/health")
     assert tuple(each.address for each in www.endpoints) == ("192.0.2.10", "192.0.2.11", "2001:db8::12")
     assert www.interval_ms == 5000
     assert www.timeout_ms == 2000
@@ -123,19 +123,16 @@ def test_services(complete):
     assert www.rise == 3
     assert www.fall == 4
     assert www.fail_open.minimum == 40
-    assert (
-        Check(
-            kind="https",
-            port=8443,
-            path="/ready?full=1",
-            method="POST",
-            host="api.internal",
-            expect_status=((200, 299), (301, 301)),
-            expect_body='"status": ?"ok"',
-            headers=(("X-Probe", "qdns"),),
-            verify=False,
-        )
-        == api.check
+    assert api.check == Check(
+        kind="https",
+        port=8443,
+        path="/ready?full=1",
+        method="POST",
+        host="api.internal",
+        expect_status=((200, 299), (301, 301)),
+        expect_body='"status": ?"ok"',
+        headers=(("X-Probe", "qdns"),),
+        verify=False,
     )
     assert api.mode == "active-standby"
     assert api.interval_ms == 1000
@@ -144,10 +141,10 @@ def test_services(complete):
     assert api.rise == 1
     assert api.fall == 2
     assert api.fail_open.minimum == 0
-    assert Endpoint("192.0.2.20", "fra", 1, 3) == api.endpoints[0]
+    assert api.endpoints[0] == Endpoint("192.0.2.20", "fra", 1, 3)
     assert api.endpoints[1].probe_from == ("ns2", "ns3")
-    assert Check(kind="tcp", port=6379, send="PING\r\n", expect="PONG") == db.check
-    assert from_text("example.org") == db.zone
+    assert db.check == Check(kind="tcp", port=6379, send="PING\r\n", expect="PONG")
+    assert db.zone == from_text("example.org")
     assert db.ttl == 7
 
 
@@ -259,7 +256,7 @@ def test_service_and_push_target_without_zone():
     assert config.node.raft == "127.0.0.1:7300"
     assert config.node.api == "http://127.0.0.1:7380"
     assert config.node.dns == ()
-    assert from_text("example.com") == config.services[0].zone
+    assert config.services[0].zone == from_text("example.com")
 
 
 def test_empty_file():
@@ -272,7 +269,7 @@ def test_default_dns_address_is_loopback():
 
 def test_service_is_in_longest_zone():
     inner = '[[zones]]\nname = "www.example.com"\nnameservers = ["ns1.example.com"]\n'
-    assert from_text("www.example.com") == accepted(MINIMAL + inner + SERVICE).services[0].zone
+    assert accepted(MINIMAL + inner + SERVICE).services[0].zone == from_text("www.example.com")
 
 
 @pytest.mark.parametrize(
@@ -306,13 +303,13 @@ def test_shared_hash_ignores_local_settings():
 
 def test_name_servers_ignore_case():
     text = MINIMAL.replace("\n[dns]", '\nrecords = "@ NS NS1"\n[dns]')
-    assert (from_text("ns1.example.com"),) == accepted(text).zones[0].settings.nameservers
+    assert accepted(text).zones[0].settings.nameservers == (from_text("ns1.example.com"),)
 
 
 @pytest.mark.parametrize("percent", [0, 20, 100])
 def test_fail_open_is_the_share_of_endpoints_up(percent):
     (service,) = accepted(MINIMAL + SERVICE + f'fail_open = "{percent}%"\n').services
-    assert percent == service.fail_open.minimum
+    assert service.fail_open.minimum == percent
     addresses = [f"192.0.2.{number}" for number in range(10)]
     with_endpoints = msgspec.structs.replace(service, endpoints=tuple(map(Endpoint, addresses)))
     for up in range(1, 10):

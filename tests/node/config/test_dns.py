@@ -178,8 +178,8 @@ def test_certificate_without_matching_key(tmp_path):
 
 def test_access_lists_are_part_of_the_shared_hash():
     base = accepted(MINIMAL).shared_hashes
-    assert base != accepted(MINIMAL + 'allow_transfer = ["10.0.0.0/8"]\n').shared_hashes
-    assert base == accepted(MINIMAL + 'nsid = "here"\n').shared_hashes
+    assert accepted(MINIMAL + 'allow_transfer = ["10.0.0.0/8"]\n').shared_hashes != base
+    assert accepted(MINIMAL + 'nsid = "here"\n').shared_hashes == base
 
 
 def test_classes_warn_of_secondaries() -> None:

@@ -273,4 +273,4 @@ def test_seed_is_validated_by_state_machine():
 def test_replicas_do_not_count_as_voters(voters: int, warnings: list[str]) -> None:
     nodes = [f'[[nodes]]\nname = "ns{n}"\nraft = "127.0.0.{n}:7300"\n' for n in range(1, voters + 2)]
     config = accepted("".join(nodes) + 'role = "replica"\n', {}, "ns1")
-    assert warnings == [warning.message for warning in config.warnings]
+    assert [warning.message for warning in config.warnings] == warnings

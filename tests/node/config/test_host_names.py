@@ -49,7 +49,7 @@ def test_node_with_a_name_listens_without_a_lookup(keys: str, host: str, api: st
     assert node.bind == f"{host}:7300"
     assert node.api_listen == f"{host}:7380"
     assert node.dns == (f"{host}:53",)
-    assert api == node.api
+    assert node.api == api
 
 
 @pytest.mark.parametrize(
@@ -96,7 +96,7 @@ def test_node_finds_itself_by_host_name_or_else_by_lookup(
     monkeypatch: pytest.MonkeyPatch, machine: str, node: str
 ) -> None:
     monkeypatch.setattr(socket, "gethostname", lambda: machine)
-    assert node == accepted(THREE, ENVIRON).node.name
+    assert accepted(THREE, ENVIRON).node.name == node
 
 
 def test_unresolved_name_is_not_this_machine(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -19,15 +19,15 @@ def test_webhook(tmp_path) -> None:
     config = accepted(text, base=tmp_path)
     settings = notifier_settings(config, {})
     receiver = settings.receivers["ops"]
-    assert Webhook("https://hooks.example.net/T0K3N?x=1", b"hunter2") == receiver.channel
-    assert Subscription(("endpoint.*",)) == receiver.subscription
+    assert receiver.channel == Webhook("https://hooks.example.net/T0K3N?x=1", b"hunter2")
+    assert receiver.subscription == Subscription(("endpoint.*",))
     assert receiver.address == "hooks.example.net"
     assert not any(secret in repr((config, settings)) for secret in ("T0K3N", "hunter2"))
 
 
 def test_script_and_mail(monkeypatch) -> None:
     script = accepted(notify('type = "script"', 'argv = ["/bin/page", "a b"]', 'services = "*.Example.com."'))
-    assert Script(("/bin/page", "a b")) == notifier_settings(script, {}).receivers["ops"].channel
+    assert notifier_settings(script, {}).receivers["ops"].channel == Script(("/bin/page", "a b"))
     assert script.notify[0].services == ("*.example.com",)
     lines = (
         'type = "mail"',
@@ -37,7 +37,7 @@ def test_script_and_mail(monkeypatch) -> None:
     )
     mail = accepted(notify(*lines, 'tls = "implicit"', 'user = "u"', 'password = "env:MAIL"'))
     channel = notifier_settings(mail, {"MAIL": "hunter2"}).receivers["ops"].channel
-    assert Mail("2001:db8::1", 465, "implicit", "a@b.test", ("c@d.test", "e@f.test"), "u", "hunter2") == channel
+    assert channel == Mail("2001:db8::1", 465, "implicit", "a@b.test", ("c@d.test", "e@f.test"), "u", "hunter2")
 
 
 @pytest.mark.parametrize(

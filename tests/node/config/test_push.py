@@ -45,7 +45,7 @@ def test_provider_settings(kind, monkeypatch):
     assert target.records == "all"
     assert target.min_interval_ms == 2000
     settings = node_settings(config)
-    assert {token_key(target): "hunter2hunter2"} == settings.secrets.tables.push.tokens
+    assert settings.secrets.tables.push.tokens == {token_key(target): "hunter2hunter2"}
     assert "hunter2" not in repr(settings) + repr(settings.secrets) + repr(config)
 
 

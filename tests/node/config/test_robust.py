@@ -223,7 +223,7 @@ def test_load_time_is_linear():
 def test_compare_tells_how_changes_take_effect(change, expected):
     difference = compare(accepted(MINIMAL), accepted(MINIMAL + change))
     assert difference == expected
-    assert bool(change) == bool(difference)
+    assert bool(difference) == bool(change)
 
 
 _ORIGINS = (
@@ -269,6 +269,6 @@ def test_certificate_of_the_api_needs_a_reload_but_its_ca_a_restart():
         return replace(config, api=msgspec.structs.replace(config.api, tls=tls))
 
     config = accepted(MINIMAL)
-    assert ConfigDifference(restart=("api.tls",)) == compare(config, with_tls("a", "a"))
-    assert ConfigDifference(reload=("api.tls.cert",)) == compare(with_tls("a", "a"), with_tls("b", "a"))
-    assert ConfigDifference(restart=("api.tls.ca",)) == compare(with_tls("a", "a"), with_tls("a", "b"))
+    assert compare(config, with_tls("a", "a")) == ConfigDifference(restart=("api.tls",))
+    assert compare(with_tls("a", "a"), with_tls("b", "a")) == ConfigDifference(reload=("api.tls.cert",))
+    assert compare(with_tls("a", "a"), with_tls("a", "b")) == ConfigDifference(restart=("api.tls.ca",))

@@ -105,7 +105,7 @@ def test_credentials_become_tsig_key(write_with, credentials, name, algorithm):
     assert key.name == name
     assert key.algorithm == algorithm
     assert key.secret.read({}) == b"c2VjcmV0"
-    assert name == config.targets[0].tsig
+    assert config.targets[0].tsig == name
     origins = dump_with_origin(config, {})
     assert "c2VjcmV0" not in repr((config, origins))
 

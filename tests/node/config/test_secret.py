@@ -36,7 +36,7 @@ def test_file_readable_by_others_is_rejected(tmp_path, mode):
     with pytest.raises(SecretError, match=f"mode {mode:04o}.*chmod 600"):
         secret.read({})
     text = '[cluster]\nsecret = "file:s"\n'
-    assert [(2, 10, secret.mode_problem())] == errors_of(text, base=tmp_path)
+    assert errors_of(text, base=tmp_path) == [(2, 10, secret.mode_problem())]
 
 
 @pytest.mark.parametrize("mode", [0o600, 0o400])

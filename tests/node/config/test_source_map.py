@@ -69,7 +69,7 @@ def test_json():
     index = Index(text, is_json=True)
     for path, value in ((("a", 0, "bA"), '"x"'), (("a", 1), "null"), (("c",), "-1.5e3")):
         span = index.value_span(path)
-        assert value == text[span.start : span.end]
+        assert text[span.start : span.end] == value
 
 
 _keys = st.text("ab-_1. \"'\\#=[]é", min_size=1, max_size=5)
@@ -109,7 +109,7 @@ def test_json_text_at_position_parses_to_value(data):
     index = Index(text, is_json=True)
     for path, value in leaves(data):
         span = index.values[path]
-        assert value == json.loads(text[span.start : span.end])
+        assert json.loads(text[span.start : span.end]) == value
 
 
 @given(st.text("a=[]{}\"'\\#.,\n 1", max_size=60))

@@ -23,7 +23,7 @@ def test_order_of_config_files(tmp_path):
     path, note = find(None, {"CONF": "b.toml"}, [default])
     assert str(path) == "b.toml"
     assert note == "[main] config overridden by envvar CONF: b.toml"
-    assert default == find(None, {}, [tmp_path / "no", default])[0]
+    assert find(None, {}, [tmp_path / "no", default])[0] == default
 
 
 def test_missing_file_error_lists_default_paths(tmp_path):
@@ -91,8 +91,8 @@ def test_error_in_zone_file(tmp_path):
 )
 def test_node_from_flag_or_environment(flag, environ, expected, source):
     config = accepted(NODES, environ, flag)
-    assert expected == config.node.name
-    assert source == config.node_source
+    assert config.node.name == expected
+    assert config.node_source == source
 
 
 def test_node_from_environment_is_logged():

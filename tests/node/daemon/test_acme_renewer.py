@@ -79,7 +79,7 @@ def test_retry_after_is_obeyed(voter: Voter) -> None:
     voter.fetch.side_effect = [response, response]
     for after_s, requests_sent in ((0, 1), (199_999, 1), (1, 2)):
         assert "the CA refuses: too many" in voter.restart(after_s)
-        assert requests_sent == voter.fetch.call_count
+        assert voter.fetch.call_count == requests_sent
 
 
 def test_local_faults_cost_no_order(voter: Voter) -> None:

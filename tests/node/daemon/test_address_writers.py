@@ -44,16 +44,16 @@ def test_scopes_count_as_soon_as_they_change(scopes, count):
     writers = AddressWriters(cluster, file, lambda: grants)
     assert writable(writers) == []
     file.tokens = (Token("ci", "", scopes),)
-    assert [*NAMES[:count]] == writable(writers)
+    assert writable(writers) == [*NAMES[:count]]
     file.tokens = ()
     assert writable(writers) == []
     cluster.state = replace(cluster.state, users=Map(alice=UserState("alice", scopes)))
-    assert [*NAMES[:count]] == writable(writers)
+    assert writable(writers) == [*NAMES[:count]]
     sign_on = SimpleNamespace(spec=SimpleNamespace(roles=[OidcRole("customers", scopes)]))
     cluster.state = replace(cluster.state, users=Map())
     assert writable(writers) == []
     cluster.state = replace(cluster.state, oidc=Map({SINGLE_KEY: sign_on}))
-    assert [*NAMES[:count]] == writable(writers)
+    assert writable(writers) == [*NAMES[:count]]
 
 
 def test_tsig_keys_and_primaries_count():

@@ -27,7 +27,7 @@ DAY_S = 86_400
 )
 def test_dates_of_certificate_and_ca(day: int, codes: list[str]) -> None:
     certificate = CertificateStatus(10 * DAY_S, 2000 * DAY_S, "", 1000 * DAY_S)
-    assert codes == [fault.code for fault in find_conditions(["127.0.0.1"], certificate, day * DAY_S)]
+    assert [fault.code for fault in find_conditions(["127.0.0.1"], certificate, day * DAY_S)] == codes
 
 
 @pytest.mark.parametrize(("day", "codes"), [(5, ["certificate_not_yet_valid"]), (20, [])])
@@ -47,14 +47,14 @@ def test_dates_count_by_the_time_of_the_cluster(
         assert task.cancel(), "it has ended with an error"
 
     asyncio.run(look_once())
-    assert codes == [call.args[0].code for call in faults.begin.call_args_list]
+    assert [call.args[0].code for call in faults.begin.call_args_list] == codes
 
 
 @pytest.mark.parametrize(
     ("number", "exit_code"), [(errno.EADDRINUSE, 75), (errno.ENOMEM, 75), (errno.EACCES, 3)]
 )
 def test_exit_code_of_system_error(number: int, exit_code: int) -> None:
-    assert exit_code == exit_code_of(OSError(number, ""))
+    assert exit_code_of(OSError(number, "")) == exit_code
 
 
 @pytest.mark.parametrize("data_dir", ["data", "data/{node}"])

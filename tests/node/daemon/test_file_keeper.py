@@ -55,4 +55,4 @@ def test_data_that_was_set_aside_is_a_note_for_a_day(
     monkeypatch.setattr("node.daemon.file_keeper.faults", reported)
     files = FileStatus(set_aside_at_s=time.monotonic() - age_s)
     report_log_files(RaftStatus("ns1", "follower", "ns2", 1, 9, 9, 9, 9, 0, True, True, (), (), files=files))
-    assert notes == [fault.code for fault in reported.present() if fault.severity == "note"]
+    assert [fault.code for fault in reported.present() if fault.severity == "note"] == notes

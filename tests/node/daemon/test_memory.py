@@ -29,14 +29,14 @@ def test_imports_of_idle_node() -> None:
     unused = {"acme", "aiosmtplib", "apprise", "authlib", "jinja2", "maxminddb", "prometheus_client"}
     unused |= {"charset_normalizer", "colorama", "difflib", "greenlet", "rich", "sqlite3", "tomllib"}
     unused |= {"dns.dnssec", "dns.message", "dns.query", "dns.resolver", "dns.zone"}
-    assert set() == unused & loaded_modules(_IDLE_NODE)
+    assert unused & loaded_modules(_IDLE_NODE) == set()
 
 
 @pytest.mark.parametrize("module", ["node.dns.worker.udp_worker", "node.stats.collector"])
 def test_imports_of_small_processes(module: str) -> None:
     """``dataclasses`` alone takes more than 1 MB in each of them."""
     unused = {"asyncio", "dataclasses", "logging", "ssl", "subprocess"}
-    assert set() == unused & loaded_modules(f"import {module}")
+    assert unused & loaded_modules(f"import {module}") == set()
 
 
 def test_udp_worker_reports_a_crash_without_the_traceback_module() -> None:

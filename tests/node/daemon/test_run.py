@@ -160,12 +160,12 @@ def test_changes_of_large_zones_are_collected_in_small_parts(names: int, is_coll
     gc.collect()
     gc.callbacks.append(lambda phase, info: generations.extend([info["generation"]] * (phase == "start")))
     asyncio.run(change())
-    assert ([1] * interpreter.FULL_COLLECTION_EVERY + [2]) * is_collected == generations
+    assert generations == ([1] * interpreter.FULL_COLLECTION_EVERY + [2]) * is_collected
 
 
 def test_thread_switch_interval() -> None:
     interpreter.tune_interpreter()
-    assert pytest.approx(0.001) == sys.getswitchinterval()
+    assert sys.getswitchinterval() == pytest.approx(0.001)
 
 
 def test_few_new_objects_trigger_no_collection() -> None:

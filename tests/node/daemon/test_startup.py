@@ -92,7 +92,7 @@ RESTORING = apply_entry(
     ],
 )
 def test_reason(state: State, replica: RaftStatus, own: NodeTags, reason: str) -> None:
-    assert reason == waits_for(state, replica, own)
+    assert waits_for(state, replica, own) == reason
 
 
 def test_each_reason_is_logged_once(monkeypatch: pytest.MonkeyPatch) -> None:

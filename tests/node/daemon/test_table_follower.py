@@ -112,8 +112,8 @@ def test_changed_setting_is_used(kind: str, old: dict[str, Any], key: str, value
 
     used_after_change = run_virtually(find_used_settings(kind, old, new))
 
-    assert used_after_change == run_virtually(find_used_settings(kind, new))
-    assert used_after_change != run_virtually(find_used_settings(kind, old))
+    assert run_virtually(find_used_settings(kind, new)) == used_after_change
+    assert run_virtually(find_used_settings(kind, old)) != used_after_change
 
 
 @pytest.mark.parametrize(("kind", "model"), [("receiver", NotifyTable), ("push", Target)])

@@ -98,7 +98,7 @@ def test_activity_filters_and_undo(api: Api) -> None:
     added = ["alice added an A record at new.example.org"]
     assert added == sentences(api, "/activity?q=Alice") == sentences(api, "/activity?q=alice&topic=zones")
     assert sentences(api, "/activity?topic=health") == ["www.example.org: 192.0.2.10 is down"]
-    assert added == sentences(api, "/activity?q=new.example")
+    assert sentences(api, "/activity?q=new.example") == added
     assert "Nothing matches" in api.get("/activity?q=alice&topic=health").text
     assert api.get("/activity?topic=weather").status_code == 400
     assert f'href="/undo/{index}"' in api.get("/activity").text
@@ -205,7 +205,7 @@ def test_dnssec_steps(api: Api) -> None:
 def test_a_change_of_many_names(api: Api, count: int, sentence: str) -> None:
     rrsets = [make_rrset(from_text(f"h{number}", ZONE), A, 60, [bytes(4)]) for number in range(count)]
     api.cluster.do(ChangeZone(ZONE, tuple(map(PutRRset, rrsets))), actor="alice")
-    assert sentence == sentences(api, "/activity")[0]
+    assert sentences(api, "/activity")[0] == sentence
 
 
 def test_problem_has_a_line_with_its_start(api: Api, cluster: FakeCluster) -> None:

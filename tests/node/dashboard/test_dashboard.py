@@ -93,7 +93,7 @@ def test_override_forms(api: Api) -> None:
     for action, kind in (("undrain", None), ("force-up", "up"), ("unforce", None), ("force-down", "down")):
         assert send(api, SERVICE, action=action, endpoint="192.0.2.10", reason="r").status_code == 303
         override = api.get("/v1/services/www.example.org").json()["endpoints"][0]["override"]
-        assert kind == (override and override["kind"])
+        assert (override and override["kind"]) == kind
     api.cluster.vote("192.0.2.10", True)  # the undrain has made it new
     assert send(api, SERVICE, action="failover", endpoint="192.0.2.10", reason="r").status_code == 303
     overrides = [each["override"] for each in api.get("/v1/services/www.example.org").json()["endpoints"]]
@@ -116,7 +116,7 @@ def test_form_errors(api: Api) -> None:
         refused = send(api, SERVICE, **more)
         assert refused.status_code >= 400
         assert sentence in text(refused.text).replace("&#39;", "'")
-    assert index == api.cluster.state.index
+    assert api.cluster.state.index == index
     for address in ("192.0.2.10", "192.0.2.11"):
         send(api, SERVICE, action="drain", endpoint=address, reason="r")
     last = send(api, SERVICE, action="drain", endpoint="2001:db8::12", reason="r")
@@ -136,7 +136,7 @@ def test_csrf_token(api: Api) -> None:
         (good, {"Sec-Fetch-Site": "cross-site"}),
     ):
         assert api.call("POST", SERVICE, data=data, headers=headers).status_code == 403
-    assert index == api.cluster.state.index
+    assert api.cluster.state.index == index
 
 
 @pytest.mark.parametrize(
@@ -151,21 +151,21 @@ def test_forms_need_scopes(cluster: FakeCluster, scope: str, offered: bool, stat
     assert api.get(SERVICE).status_code == 401
     headers = {"Cookie": f"qdns_token={secret}"}
     page = api.get(SERVICE, headers=headers)
-    assert offered == ("Drain 192.0.2.10" in page.text)
+    assert ("Drain 192.0.2.10" in page.text) == offered
     assert scope in text(page.text)
     # A reader's page holds no form of this kind, but what makes its token is known: the log-in and the key.
     more = {"action": "drain", "endpoint": "192.0.2.10", "reason": "r"}
     data = fields(page, **more) if offered else more
     answer = api.call("POST", SERVICE, data=data, headers=headers)
-    assert status == answer.status_code
+    assert answer.status_code == status
     other = {"Cookie": "qdns_token=guess"}
     assert api.call("POST", SERVICE, data=data, headers=other).status_code == 401
     if offered:
         assert (
-            scope
-            == api.get("/v1/services/www.example.org", headers=headers).json()["endpoints"][0]["override"][
+            api.get("/v1/services/www.example.org", headers=headers).json()["endpoints"][0]["override"][
                 "author"
             ]
+            == scope
         )
 
 

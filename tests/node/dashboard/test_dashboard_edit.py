@@ -114,7 +114,7 @@ def test_undo_of_tokens(api: Api) -> None:
     assert api.call("POST", f"/v1/audit/{created + 1}/undo", json={}).status_code == 409
     for index in (created + 2, created + 1):
         assert send(api, f"/undo/{index}").status_code == 303
-    assert token == api.cluster.state.tokens["ci"].spec
+    assert api.cluster.state.tokens["ci"].spec == token
     assert api.call("POST", f"/undo/{created}", data=hidden(api.get(f"/undo/{created}"))).status_code == 303
     for index in (created + 1, api.cluster.state.index):
         assert api.call("POST", f"/v1/audit/{index}/undo", json={}).status_code == 409
@@ -146,7 +146,7 @@ def test_export_of_the_audit_log(api: Api, monkeypatch: pytest.MonkeyPatch) -> N
     for address in ("192.0.2.77", "192.0.2.78"):
         send(api, SERVICE, action="add", address=address)
     entries = api.get("/v1/audit?actor=local").json()["items"]
-    assert entries == [json.loads(line) for line in api.get("/audit/export?actor=local").text.splitlines()]
+    assert [json.loads(line) for line in api.get("/audit/export?actor=local").text.splitlines()] == entries
     assert api.get("/audit/export?since=then").status_code == 400
 
 

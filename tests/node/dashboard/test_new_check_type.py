@@ -29,6 +29,6 @@ def test_new_type_can_be_saved_and_is_shown(tmp_path: Path) -> None:
     )
     assert done.returncode == 0, done.stderr
     stored, _, page = done.stdout.partition("\n")
-    assert str({"url": "smtp://{}:25", "expect": "220"}) == stored
+    assert stored == str({"url": "smtp://{}:25", "expect": "220"})
     assert '<option value="smtp" selected>Mail server</option>' in page
     assert page.count('data-when="kind=smtp ') == 2  # the fields for the port and for expect

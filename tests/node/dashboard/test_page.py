@@ -126,7 +126,7 @@ def test_undo_of_something_changed_since_asks_first(api: Api) -> None:
         api.put(record, json={"rdatas": [address]}).raise_for_status()
     path = f"/undo/{api.cluster.state.index - 1}"
     sent = api.call("POST", path, data=fields(api.get("/new-zone"), next="/zones"))
-    assert path == sent.headers["location"]
+    assert sent.headers["location"] == path
     assert api.get(record).json()["rdatas"] == ["192.0.2.2"]
 
 
@@ -147,7 +147,7 @@ def test_undo_of_something_changed_since_asks_first(api: Api) -> None:
     ],
 )
 def test_sentence_keeps_the_case_of_a_name(message: str, sentence: str) -> None:
-    assert sentence == as_sentence(message, {"backup", "alice", "ops"})
+    assert as_sentence(message, {"backup", "alice", "ops"}) == sentence
 
 
 def test_line_chart_starts_with_the_data_and_leaves_gaps() -> None:
@@ -191,7 +191,7 @@ def test_pages_and_api_say_that_verdicts_are_frozen(api: Api) -> None:
         assert "1 of 3 up (frozen)" in page
     for path in (service, "/query?name=www.example.org"):
         assert "Up (frozen)" in text(api.get(path).text)
-    assert frozen == api.get("/v1/status").json()["frozen"]
+    assert api.get("/v1/status").json()["frozen"] == frozen
     for path in (
         "/services",
         service,

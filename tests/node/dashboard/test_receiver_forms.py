@@ -56,7 +56,7 @@ def test_apprise_reads_what_was_typed(
     assert receiver.subscription.severity == "info"
     assert isinstance(receiver.channel, Chat)
     plugin = chat._library().Apprise.instantiate(receiver.channel.url)
-    assert parsed == {name: getattr(plugin, name) for name in parsed}
+    assert {name: getattr(plugin, name) for name in parsed} == parsed
     status = ReceiverStatus("ops", "chat", receiver.address, None)
     editor = node.api(cluster, notifier__status=lambda: (status,)).get(f"{PATH}?edit=ops").text
     assert f'name="service" value="{service}"' in editor
@@ -95,6 +95,6 @@ def test_signing_secret_stays_until_it_is_removed(cluster: FakeCluster) -> None:
     send(api, PATH, action="add", **hook, url="https://a.test/", secret="s3cret")
     assert send(api, PATH, action="change", **hook, url="https://b.test/", secret="").status_code == 422
     assert send(api, PATH, action="change", **hook, url="", secret="", severity="info").status_code == 303
-    assert Webhook("https://a.test/", b"s3cret") == node.notifier.settings.receivers["ops"].channel
+    assert node.notifier.settings.receivers["ops"].channel == Webhook("https://a.test/", b"s3cret")
     send(api, PATH, action="change", **hook, url="https://b.test/", unsigned="on")
-    assert Webhook("https://b.test/") == node.notifier.settings.receivers["ops"].channel
+    assert node.notifier.settings.receivers["ops"].channel == Webhook("https://b.test/")

@@ -98,7 +98,7 @@ def test_an_untouched_form_keeps_the_data(type_text: str, written: str) -> None:
     type_ = type_from_text(type_text)
     rdata = rdata_from_text(type_, written, ZONE)
     sent = {name: value.strip() for name, value in field_values(type_, rdata).items()}
-    assert (type_, rdata) == read_data(sent, ZONE)
+    assert read_data(sent, ZONE) == (type_, rdata)
 
 
 @pytest.mark.parametrize(
@@ -230,8 +230,8 @@ def test_selected_records_get_a_preview(api: Api) -> None:
         assert all(key in html.unescape(preview.text) for key in selected)
         api.call("POST", PATH, data=hidden(preview) | {"selected": selected})
         ttls = [(stored(api, name) or {}).get("ttl") for name in ("app0", "app1", "app99")]
-        assert [60, ttl, ttl] == ttls
-        assert before.index + 1 == api.cluster.state.index
+        assert ttls == [60, ttl, ttl]
+        assert api.cluster.state.index == before.index + 1
 
 
 def test_pages_and_types(api: Api) -> None:

@@ -81,7 +81,7 @@ def test_overview_says_why_an_endpoint_is_down(cluster: FakeCluster) -> None:
         (f"{SERVICE}?range=9h", 400),
         (f"{ENDPOINT}1", 404),
     ):
-        assert status == api.get(path).status_code
+        assert api.get(path).status_code == status
 
 
 @pytest.mark.parametrize(
@@ -105,7 +105,7 @@ def test_new_service(api: Api, policy: str, expected: tuple[object, ...]) -> Non
     assert send(api, "/new-service", **FORM, policy=policy, **more).status_code == 303
     service = stored(api, NEW)
     assert (service.mode, service.selection, service.prefer, service.endpoints[1]) == expected
-    assert Check("http", 80, "/health", expect_body="ok") == service.check
+    assert service.check == Check("http", 80, "/health", expect_body="ok")
     assert service.ttl == 9
 
 
@@ -125,7 +125,7 @@ def test_new_service(api: Api, policy: str, expected: tuple[object, ...]) -> Non
 )
 def test_each_kind_of_check_reads_its_own_fields(api: Api, given: dict[str, str], check: Check) -> None:
     assert send(api, "/new-service", **FORM | given).status_code == 303
-    assert check == stored(api, NEW).check
+    assert stored(api, NEW).check == check
 
 
 @pytest.mark.parametrize(
@@ -182,7 +182,7 @@ def test_add_check_replaces_the_records_in_one_entry_with_undo(api: Api) -> None
     )
     assert api.call("POST", "/new-service", data=form()).status_code == 303
     assert [endpoint.address for endpoint in stored(api, NEW).endpoints] == ["192.0.2.7", "2001:db8::7"]
-    assert before.index + 1 == api.cluster.state.index
+    assert api.cluster.state.index == before.index + 1
     api.call("POST", f"/v1/audit/{before.index + 1}/undo", json={}).raise_for_status()
     assert NEW not in api.cluster.state.services
     for type_ in (A, AAAA):
@@ -204,17 +204,17 @@ def test_settings_keep_what_the_form_lacks(api: Api) -> None:
     }
     assert send(api, SETTINGS, **form).status_code == 303
     service = stored(api)
-    assert Check("https", 81, headers=(("X", "y"),), warn_expiry_days=7) == service.check
+    assert service.check == Check("https", 81, headers=(("X", "y"),), warn_expiry_days=7)
     assert service.fail_open.count == 0
-    assert Rule("fraction", 40, 2) == service.rule
-    assert FlapLimit(4, 60_000) == service.flap_limit
+    assert service.rule == Rule("fraction", 40, 2)
+    assert service.flap_limit == FlapLimit(4, 60_000)
 
 
 def test_untouched_field_keeps_its_line_breaks(api: Api) -> None:
     check = {"tcp": "{}:6379", "send": "PING\r\n"}
     api.put(f"/v1{SERVICE}", json={"endpoints": ["192.0.2.10"], "healthcheck": check}).raise_for_status()
     send(api, SETTINGS, kind="tcp", port="6380", send="PING")
-    assert Check("tcp", 6380, send="PING\r\n") == stored(api).check
+    assert stored(api).check == Check("tcp", 6380, send="PING\r\n")
 
 
 @pytest.mark.parametrize(
@@ -231,7 +231,7 @@ def test_outdated_form_overwrites_nothing(api: Api, path: str, form: dict[str, s
 def test_endpoints_and_deletion(api: Api) -> None:
     send(api, SERVICE, action="add", address="192.0.2.77", site="fra", priority="", name="new")
     send(api, f"{SERVICE}/endpoints/192.0.2.77", action="save", tags="rack7 old")
-    assert Endpoint("192.0.2.77", "new", site="fra", tags=("rack7", "old")) == stored(api).endpoints[-1]
+    assert stored(api).endpoints[-1] == Endpoint("192.0.2.77", "new", site="fra", tags=("rack7", "old"))
     commit(api, "/services", action="drain", endpoints="*/tag:rack7")
     assert list(dict(api.cluster.state.services[WWW].overrides)) == ["192.0.2.77"]
     send(api, f"{SERVICE}/endpoints/192.0.2.77", action="remove")
@@ -290,7 +290,7 @@ def test_operator_sees_no_secret_of_the_check_and_cannot_edit(api: Api) -> None:
     before = stored(api)
     for path, action in ((SERVICE, "add"), (SERVICE, "test"), (ENDPOINT, "save"), (ENDPOINT, "remove")):
         assert api.call("POST", path, data=form | {"action": action}, headers=bearer(SECRET)).status_code == 403
-    assert before == stored(api)
+    assert stored(api) == before
 
 
 def test_drained_endpoint_is_cached_and_then_safe(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:

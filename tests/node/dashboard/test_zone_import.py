@@ -62,14 +62,14 @@ FILES = {
 @pytest.mark.parametrize("kind", FILES)
 def test_format(api: Api, kind: str) -> None:
     assert send(api, "/new-zone", **FORM, file=FILES[kind], step="commit").status_code == 303
-    assert (bytes((192, 0, 2, 1)),) == api.cluster.state.zones[APEX].get(WWW, A).rdatas
+    assert api.cluster.state.zones[APEX].get(WWW, A).rdatas == (bytes((192, 0, 2, 1)),)
 
 
 def test_export_gets_default_name_servers(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     servers = (from_text("ns1.example.net"),)
     monkeypatch.setattr("node.api.context.default_name_servers", lambda *_: servers)
     commit(api, "/new-zone", "name servers will be ns1.example.net", name="new.test", file=CLOUDFLARE_EXPORT)
-    assert servers == zone_name_servers(api.cluster.state, APEX)
+    assert zone_name_servers(api.cluster.state, APEX) == servers
 
 
 def test_export_is_not_taken_for_a_zone_file_by_the_api(api: Api) -> None:

@@ -52,7 +52,7 @@ NOW_S = 1_559_731_985
 def test_cookie_test_vectors(secret: str, address: str, client: str, now_s: int, server: str) -> None:
     """RFC 9018 appendix A."""
     cookie = renew_cookie(bytes.fromhex(client), address, (bytes.fromhex(secret),), now_s)
-    assert client + server == cookie.hex()
+    assert cookie.hex() == client + server
     assert is_valid_cookie(cookie, address, (bytes.fromhex(secret),), now_s)
 
 
@@ -82,8 +82,8 @@ def test_siphash_test_vector() -> None:
 def test_cookie_lifetime(age_s: int, is_valid: bool, is_unchanged: bool) -> None:
     """RFC 9018 section 4.3: valid for an hour, renewed after half an hour."""
     cookie = renew_cookie(CLIENT, "192.0.2.1", (SECRET,), NOW_S)
-    assert is_valid == is_valid_cookie(cookie, "192.0.2.1", (SECRET,), NOW_S + age_s)
-    assert is_unchanged == (cookie == renew_cookie(cookie, "192.0.2.1", (SECRET,), NOW_S + age_s))
+    assert is_valid_cookie(cookie, "192.0.2.1", (SECRET,), NOW_S + age_s) == is_valid
+    assert (cookie == renew_cookie(cookie, "192.0.2.1", (SECRET,), NOW_S + age_s)) == is_unchanged
 
 
 def test_cookie_is_bound_to_client_and_secret() -> None:
@@ -94,7 +94,7 @@ def test_cookie_is_bound_to_client_and_secret() -> None:
     assert not is_valid_cookie(bytes(8) + cookie[8:], "192.0.2.1", (SECRET,), NOW_S)
     assert not is_valid_cookie(cookie, "192.0.2.1", (other,), NOW_S)
     assert is_valid_cookie(cookie, "192.0.2.1", (other, SECRET), NOW_S)
-    assert cookie != renew_cookie(cookie, "192.0.2.1", (other, SECRET), NOW_S)
+    assert renew_cookie(cookie, "192.0.2.1", (other, SECRET), NOW_S) != cookie
 
 
 ZONES = zones({"example.": "www A 192.0.2.1\n"})
@@ -122,7 +122,7 @@ def test_client_with_valid_cookie_is_trusted() -> None:
     assert rcode == dns.rcode.NOERROR
     assert is_trusted is False
     assert cookie is not None
-    assert (dns.rcode.NOERROR, cookie, True) == ask(cookie)
+    assert ask(cookie) == (dns.rcode.NOERROR, cookie, True)
 
 
 def test_no_cookie_without_option_or_secret() -> None:
@@ -141,7 +141,7 @@ def test_invalid_cookie_gets_badcookie_over_udp() -> None:
     rcode, cookie, _ = ask(CLIENT + bytes(16), REQUIRED)
     assert rcode == dns.rcode.BADCOOKIE
     assert cookie is not None
-    assert (dns.rcode.NOERROR, cookie, True) == ask(cookie, REQUIRED)
+    assert ask(cookie, REQUIRED) == (dns.rcode.NOERROR, cookie, True)
     assert ask(CLIENT, REQUIRED, QueryClient("192.0.2.1", "tcp"))[0] == dns.rcode.NOERROR
     assert ask(None, REQUIRED)[0] == dns.rcode.NOERROR
 

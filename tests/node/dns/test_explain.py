@@ -228,7 +228,7 @@ def test_explain_agrees_with_lookup(fields: dict[str, Any], actions: list[Any]) 
             if type_ in (A, AAAA):
                 published = {each.address for each in result.endpoints if each.published}
                 assert published == rdatas & set(ADDRESSES)
-            assert result == explain(restored, name, type_)
+            assert explain(restored, name, type_) == result
             assert sent(cluster.state, name, type_) <= rdatas
             assert bool(sent(cluster.state, name, type_)) == bool(rdatas)
 
@@ -305,7 +305,7 @@ def test_explain_has_the_records_that_each_node_sends_to_each_client(
             # No endpoint has less than a ninth of the slots, and the slots are the same in every run.
             packets = {_respond(view, name, type_, client, turn) for turn in range(60 if is_random else 1)}
             responses = [dns.message.from_wire(packet) for packet in packets]
-            assert {explained.rcode} == {response.rcode() for response in responses}
+            assert {response.rcode() for response in responses} == {explained.rcode}
             assert set(zip(explained.records, explained.ttls, strict=True)) == {
                 (f"{answer.name} {answer.rdtype.name} {rdata}", answer.ttl)
                 for response in responses

@@ -182,8 +182,8 @@ CASES = [
 def test_kind_and_answer(query: str, kind: AnswerKind, answer: list[str]) -> None:
     """RFC 1034 section 4.3.2, RFC 4592, RFC 6672."""
     result = ask(ZONES, query)
-    assert kind == result.kind
-    assert answer == lines(result.answer)
+    assert result.kind == kind
+    assert lines(result.answer) == answer
 
 
 @pytest.mark.parametrize(
@@ -235,7 +235,7 @@ def test_referral_after_cname_is_authoritative() -> None:
 )
 def test_additional_has_addresses_of_targets(query: str, additional: list[str]) -> None:
     """RFC 1035 section 3.3, RFC 2782, RFC 9460 section 4.1."""
-    assert additional == lines(ask(ZONES, query).additional)
+    assert lines(ask(ZONES, query).additional) == additional
 
 
 def test_any_query_gets_one_rrset() -> None:

@@ -232,7 +232,7 @@ def test_expensive_nsec3_parameters_are_refused(iterations: int, salt_bytes: int
 def test_long_names_end_a_chain_of_aliases_early(labels: int, aliases: int) -> None:
     zone = make_zone(Shape(labels=labels, aliases=40))
     answer = lookup({APEX: zone}, from_text("x.c0." + "a." * labels + "t."), A)
-    assert [CNAME] * aliases == [rrset.type for rrset in answer.answer]
+    assert [rrset.type for rrset in answer.answer] == [CNAME] * aliases
 
 
 def test_sender_cannot_make_a_query_expensive() -> None:

@@ -55,7 +55,7 @@ def test_only_queries_have_their_flags_copied(opcode: int) -> None:
     request = struct.pack("!2H", 1, opcode << 11 | 0x0130) + query("example. SOA")[4:]
     outcome = respond(request, UDP, VIEW)
     assert isinstance(outcome, Send)
-    assert 0x8000 | opcode << 11 == int.from_bytes(outcome.packet[2:4]) & 0xFFF0
+    assert int.from_bytes(outcome.packet[2:4]) & 0xFFF0 == 0x8000 | opcode << 11
 
 
 @pytest.mark.parametrize(
@@ -66,7 +66,7 @@ def test_records_in_a_query(count: int, rdata: bytes, rcode: int) -> None:
     request = struct.pack("!6H", 1, 0, 1, 0, 0, count) + b"\3www\7example\0\0\1\0\1" + record * count
     outcome = respond(request, UDP, VIEW)
     assert isinstance(outcome, Send)
-    assert rcode == outcome.rcode
+    assert outcome.rcode == rcode
 
 
 def test_case_of_query_name_is_preserved() -> None:
@@ -123,8 +123,8 @@ def test_addresses_rotate() -> None:
 def test_invalid_query_gets_rcode(packet: bytes, rcode: dns.rcode.Rcode) -> None:
     """RFC 1035 section 4.1.1."""
     answer = exchange(packet, VIEW)
-    assert rcode == answer.rcode()
-    assert packet[:2] == answer.id.to_bytes(2, "big")
+    assert answer.rcode() == rcode
+    assert answer.id.to_bytes(2, "big") == packet[:2]
     assert not answer.answer
 
 
@@ -134,7 +134,7 @@ def test_invalid_query_gets_rcode(packet: bytes, rcode: dns.rcode.Rcode) -> None
 )
 def test_short_messages_and_responses_are_dropped(packet: bytes, reason: str) -> None:
     """RFC 1035 section 7.3."""
-    assert Drop(reason) == respond(packet, UDP, VIEW)
+    assert respond(packet, UDP, VIEW) == Drop(reason)
 
 
 def test_servfail_until_node_is_ready() -> None:
@@ -210,7 +210,7 @@ class TestSize:
     def test_truncated_response_has_question_only(self, edns: dict[str, int], is_truncated: bool) -> None:
         """RFC 2181 section 9."""
         answer = exchange(query("many.example. AAAA", **edns), VIEW)
-        assert is_truncated == bool(answer.flags & dns.flags.TC)
+        assert bool(answer.flags & dns.flags.TC) == is_truncated
         assert str(answer.question[0].name) == "many.example."
         assert answer.answer == []
 

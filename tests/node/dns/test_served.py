@@ -52,7 +52,7 @@ def test_transfer_has_replicated_records() -> None:
 def lookup_kind(node: Node, table: AnswerTable, name: Name) -> str:
     """Return the kind of result for an A query; table, ``lookup`` and ``explain`` must agree."""
     kind = lookup(node.served.zones, name, A).kind.value[0]
-    assert kind == explain(node.state, name, A).kind
+    assert explain(node.state, name, A).kind == kind
     response = table.answer(packet(name, A))
     assert response is not None
     assert table.is_expected(packet(name, A), response)

@@ -65,7 +65,7 @@ def test_flood_gets_the_share_in_short_turns(simulation: Simulation, flows: int,
     for flow in range(flows):
         simulation.flood(flow, cost_s)
     simulation.run(10)
-    assert pytest.approx(10 * SHARE + BURST_S, abs=0.02) == simulation.used_us.total() / 1e6
+    assert simulation.used_us.total() / 1e6 == pytest.approx(10 * SHARE + BURST_S, abs=0.02)
     assert simulation.longest_turn_s <= TURN_S + cost_s
 
 
@@ -73,14 +73,14 @@ def test_flows_get_equal_time_whatever_their_messages_cost(simulation: Simulatio
     simulation.flood(0, CHEAP_S)
     simulation.flood(1, EXPENSIVE_S)
     simulation.run(4)
-    assert pytest.approx(simulation.used_us[0], rel=0.02) == simulation.used_us[1]
+    assert simulation.used_us[1] == pytest.approx(simulation.used_us[0], rel=0.02)
 
 
 def test_many_flows_of_one_kind_get_as_much_as_another_kind(simulation: Simulation) -> None:
     for flow in (*range(200), GROUPS):
         simulation.flood(flow, CHEAP_S)
     simulation.run(4)
-    assert pytest.approx(0.5, abs=0.02) == simulation.used_us[GROUPS] / simulation.used_us.total()
+    assert simulation.used_us[GROUPS] / simulation.used_us.total() == pytest.approx(0.5, abs=0.02)
 
 
 def test_message_of_another_flow_overtakes_a_flood(simulation: Simulation) -> None:
@@ -104,18 +104,18 @@ def test_the_loop_is_free_after_a_long_job_even_in_a_burst(simulation: Simulatio
 def test_long_work_is_not_waived(simulation: Simulation) -> None:
     simulation.flood(0, 10 * WAIVED_S, simulation.share.waive_cost)
     simulation.run(10)
-    assert pytest.approx((10 * SHARE + BURST_S) / 0.9, rel=0.05) == simulation.used_us[0] / 1e6
+    assert simulation.used_us[0] / 1e6 == pytest.approx((10 * SHARE + BURST_S) / 0.9, rel=0.05)
 
 
 def test_later_work_counts_and_waived_work_does_not(simulation: Simulation) -> None:
     simulation.flood(0, CHEAP_S, partial(simulation.share.add_cost, 9 * CHEAP_S))
     simulation.run(10)
-    assert pytest.approx((10 * SHARE + BURST_S) / 10, rel=0.02) == simulation.used_us[0] / 1e6
+    assert simulation.used_us[0] / 1e6 == pytest.approx((10 * SHARE + BURST_S) / 10, rel=0.02)
     simulation.share = TimeShare(clock_s=lambda: simulation.now_s)
     simulation._timers.clear()
     simulation.flood(1, EXPENSIVE_S, simulation.share.waive_cost)
     simulation.run(10)
-    assert pytest.approx(10, rel=0.01) == simulation.used_us[1] / 1e6
+    assert simulation.used_us[1] / 1e6 == pytest.approx(10, rel=0.01)
 
 
 def test_failing_job_does_not_stop_the_others(simulation: Simulation) -> None:

@@ -140,7 +140,7 @@ def test_ixfr_has_only_changed_records_of_rrset() -> None:
 def test_invalid_transfer_request_gets_rcode(transport: str, question: str, rcode: str) -> None:
     outcome = respond(query(question), QueryClient("127.0.0.1", transport), Log(access=OPEN).view())
     assert isinstance(outcome, Send)
-    assert rcode == dns.rcode.to_text(dns.message.from_wire(outcome.packet).rcode())
+    assert dns.rcode.to_text(dns.message.from_wire(outcome.packet).rcode()) == rcode
 
 
 def test_ixfr_over_udp_gets_soa_only() -> None:
@@ -188,7 +188,7 @@ def test_queries_are_answered_during_signed_transfer() -> None:
             context = answer.tsig_ctx
             records += len(answer.answer)
             soas += sum(rrset.rdtype == SOA for rrset in answer.answer)
-        assert len(rrsets) + 1 + 2 == records
+        assert records == len(rrsets) + 1 + 2
         writer.close()
 
     serve(test, DnsSettings(("127.0.0.1:0",)), log.view)
@@ -222,7 +222,7 @@ def test_too_many_transfers_get_servfail() -> None:
         first, writer = await asyncio.open_connection(host, port)
         writer.write((len(packet).to_bytes(2, "big") + packet) * 3)
         rcodes = {(await read_frame(first))[3] & 15 for _ in range(3)}
-        assert {dns.rcode.NOERROR, dns.rcode.SERVFAIL} == rcodes
+        assert rcodes == {dns.rcode.NOERROR, dns.rcode.SERVFAIL}
         writer.close()
 
     serve(test, DnsSettings(("127.0.0.1:0",), transfers_max=1), log.view)

@@ -114,7 +114,7 @@ def test_signatures_of_multiple_messages() -> None:
 def test_wrong_key_gets_unsigned_notauth(other: SharedKey, error: int) -> None:
     """RFC 8945 section 5.3.2."""
     packet, _ = signed(key())
-    assert error == verify(packet, other).error
+    assert verify(packet, other).error == error
     answer = dns.message.from_wire(response_to(packet, other), keyring=False)
     assert answer.rcode() == dns.rcode.NOTAUTH
     assert answer.answer == []
@@ -129,7 +129,7 @@ def test_time_outside_fudge_gets_badtime(late_s: int, error: int) -> None:
     key_ = key()
     packet, message = signed(key_)
     now_s = verify(packet, key_).time_s + late_s
-    assert error == verify(packet, key_, now_s=now_s).error
+    assert verify(packet, key_, now_s=now_s).error == error
     if error:
         answer = dns.message.from_wire(response_to(packet, key_, now_s=now_s), keyring=False)
         assert answer.rcode() == dns.rcode.NOTAUTH

@@ -175,7 +175,7 @@ def test_records_that_stay_keep_their_comments() -> None:
 
     assert send_update(log, build)[0] == dns.rcode.NOERROR
     zone = log.state.zones[ZONE]
-    assert ((addresses.rdatas[1], "two"),) == zone.get(addresses.name, addresses.type).comments
+    assert zone.get(addresses.name, addresses.type).comments == ((addresses.rdatas[1], "two"),)
     assert zone.get(alias.name, alias.type).comments == "alias"
 
 
@@ -185,7 +185,7 @@ def test_update_without_effect_keeps_serial() -> None:
     serial = log.state.zones[ZONE].serial
     assert send_update(log, lambda u: u.add("www", 300, "A", "192.0.2.1"))[0] == dns.rcode.NOERROR
     assert send_update(log, lambda u: u.delete("nothing"))[0] == dns.rcode.NOERROR
-    assert serial == log.state.zones[ZONE].serial
+    assert log.state.zones[ZONE].serial == serial
 
 
 PREREQUISITES: list[tuple[str, Build, str]] = [
@@ -216,7 +216,7 @@ def test_prerequisites(case: str, build: Build, rcode: str) -> None:
         build(update)
         update.add("new", 60, "A", "192.0.2.9")
 
-    assert rcode == dns.rcode.to_text(send_update(log, with_change)[0]), case
+    assert dns.rcode.to_text(send_update(log, with_change)[0]) == rcode, case
     assert bool(records_at(log, "new.example.")) == (rcode == "NOERROR")
 
 
@@ -268,7 +268,7 @@ def test_rejected_update_has_rcode_and_reason(
     """RFC 2136 section 3, RFC 8914."""
     log = new_log()
     answer = send_update(log, build, key, zone)
-    assert rcode == dns.rcode.to_text(answer[0])
+    assert dns.rcode.to_text(answer[0]) == rcode
     assert reason in answer[1]
 
 
@@ -348,9 +348,9 @@ def test_updates_leave_the_cluster_s_signatures_and_keys(
 
     before = records()
     answer = send_update(log, build)
-    assert rcode == dns.rcode.to_text(answer[0])
+    assert dns.rcode.to_text(answer[0]) == rcode
     assert reason in answer[1]
-    assert before | added == records()
+    assert records() == before | added
 
 
 def test_a_grant_for_keys_names_their_type() -> None:

@@ -39,8 +39,8 @@ TEXTS = {
 
 @pytest.mark.parametrize("text", TEXTS)
 def test_text_of_checks(text: str) -> None:
-    assert TEXTS[text] == read_check(text)
-    assert TEXTS[text] == read_check(write_check(TEXTS[text]))
+    assert read_check(text) == TEXTS[text]
+    assert read_check(write_check(TEXTS[text])) == TEXTS[text]
 
 
 @pytest.mark.parametrize(
@@ -76,7 +76,7 @@ def test_any_text_is_parsed_or_rejected(text: str) -> None:
         check = read_check(text)
     except BadCheck:
         return
-    assert check == read_check(write_check(check))
+    assert read_check(write_check(check)) == check
 
 
 def test_options_of_kinds() -> None:
@@ -105,8 +105,8 @@ def test_composite() -> None:
 
 def test_text_of_rules() -> None:
     for text, rule in {"any": Rule("any"), "2": Rule("count", 2), "40%": Rule("fraction", 40)}.items():
-        assert rule == read_rule(text)
-        assert text == write_rule(rule)
+        assert read_rule(text) == rule
+        assert write_rule(rule) == text
     assert read_rule("100 %") == Rule("fraction", 100)
     for wrong in ("most", "0", "0%", "100", "101%", "count", "-1", ""):
         with pytest.raises(ValueError, match=r"rule|number"):

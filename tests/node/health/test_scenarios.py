@@ -183,7 +183,7 @@ class Player(TimedState):
         self._is_refused = True
         self.play(list(words))
         self._is_refused = False
-        assert before == self.known
+        assert self.known == before
 
     def dns(self, *words: str) -> None:
         """``dns ab``, ``dns 198.51.100.7``, ``dns nothing``: what is published"""
@@ -192,14 +192,14 @@ class Player(TimedState):
         assert letters | others == set(self.known.published)
 
     def verdict(self, letters: str, word: str) -> None:
-        assert [word] * len(letters) == [
-            dict(self.known.endpoints)[LETTERS[letter]].verdict for letter in letters
-        ]
+        assert [dict(self.known.endpoints)[LETTERS[letter]].verdict for letter in letters] == [word] * len(
+            letters
+        )
 
     def reason(self, letters: str, *words: str) -> None:
         """``reason a forced up``: check why an endpoint is published or withdrawn"""
         reasons = dict(current_selection(self.known).reasons)
-        assert [" ".join(words)] * len(letters) == [reasons[LETTERS[letter]] for letter in letters]
+        assert [reasons[LETTERS[letter]] for letter in letters] == [" ".join(words)] * len(letters)
 
     def explained(self, letter: str, text: str) -> None:
         """``explained a 'held until'``: the explanation of an endpoint says this"""
@@ -211,7 +211,7 @@ class Player(TimedState):
         """``ttl 300``: check the TTL of every published record"""
         node = self.state.zones[ZONE].node(WWW)
         assert node is not None
-        assert {int(seconds)} == {rrset.ttl for rrset in node.rrsets}
+        assert {rrset.ttl for rrset in node.rrsets} == {int(seconds)}
 
     def failopen(self, word: str) -> None:
         assert (word == "on") == self.known.fail_open

@@ -242,7 +242,7 @@ def check_fallback_needs_a_reason(before: Moment, after: Moment) -> None:
 def check_outage_is_named_rightly(_: Moment, after: Moment) -> None:
     is_only_ipv4_down = after.state.services[WWW].is_only_ipv4_down
     if after.serves(ONE_V6):
-        assert is_only_ipv4_down == after.is_down
+        assert after.is_down == is_only_ipv4_down
     elif after.is_dead(ONE_V6) or ONE_V6 in after.drained:
         assert not is_only_ipv4_down
 

@@ -42,13 +42,13 @@ GOOD = {
 
 def test_valid_checks():
     assert sorted(CHECK_KINDS) == sorted(GOOD)
-    assert dict.fromkeys(GOOD) == {kind: service_problem(build(check)) for kind, check in GOOD.items()}
+    assert {kind: service_problem(build(check)) for kind, check in GOOD.items()} == dict.fromkeys(GOOD)
 
 
 def test_encoding():
     for check in GOOD.values():
         service = build(check, [Endpoint("2001:db8::1", probe_address="192.0.2.9")])
-        assert service == msgspec.msgpack.decode(msgspec.msgpack.encode(service), type=Service)
+        assert msgspec.msgpack.decode(msgspec.msgpack.encode(service), type=Service) == service
         assert isinstance(hash(service.check), int)
 
 

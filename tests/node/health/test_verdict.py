@@ -102,8 +102,8 @@ def test_up_vote_never_causes_down_verdict(
 @pytest.mark.parametrize("kind", RULES)
 def test_no_votes_keep_verdict(kind: str, last: HealthVerdict) -> None:
     rule = Rule(kind, 2 if kind in ("count", "fraction") else 0)  # type: ignore[arg-type]
-    assert last == evaluate_votes(rule, {}, SITES, last)
-    assert last == evaluate_votes(rule, {"a": False}, {}, last)
+    assert evaluate_votes(rule, {}, SITES, last) == last
+    assert evaluate_votes(rule, {"a": False}, {}, last) == last
 
 
 @pytest.mark.parametrize(("votes", "expected"), [("----+", "up"), ("---..", "down"), (".....", "undecided")])
@@ -179,4 +179,4 @@ def test_recheck_after_contrary_result(results):
 
 def test_streak_is_limited():
     streak = ProbeStreak(True, STREAK_MAX, 0)
-    assert streak == update_streak(streak, True, 2, 3)
+    assert update_streak(streak, True, 2, 3) == streak

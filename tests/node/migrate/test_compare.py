@@ -43,7 +43,7 @@ def test_every_question_gets_its_response(has_tcp: bool) -> None:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         responses = asyncio.run(_Server(address).ask([(name, 1) for name in names]))
         server.shutdown()
-    assert names == [dns.name.from_wire(each, 12)[0] for each in responses]
+    assert [dns.name.from_wire(each, 12)[0] for each in responses] == names
 
 
 def read_answer(rcode: int, *records: tuple[str, str, str]) -> object:
@@ -56,9 +56,9 @@ def read_answer(rcode: int, *records: tuple[str, str, str]) -> object:
 def test_server_may_follow_a_cname_into_another_zone() -> None:
     cname = ("www.a.test.", "CNAME", "host.b.test.")
     ours = read_answer(dns.rcode.NOERROR, cname)
-    assert ours == read_answer(dns.rcode.NOERROR, cname, ("host.b.test.", "A", "192.0.2.1"))
-    assert ours == read_answer(dns.rcode.NXDOMAIN, cname)
-    assert ours != read_answer(dns.rcode.NOERROR, ("www.a.test.", "CNAME", "other.b.test."))
+    assert read_answer(dns.rcode.NOERROR, cname, ("host.b.test.", "A", "192.0.2.1")) == ours
+    assert read_answer(dns.rcode.NXDOMAIN, cname) == ours
+    assert read_answer(dns.rcode.NOERROR, ("www.a.test.", "CNAME", "other.b.test.")) != ours
 
 
 @pytest.mark.parametrize("key_length", [4, 400])
@@ -87,4 +87,4 @@ def test_cluster_without_zones_is_no_success(run_commands: RunCommands) -> None:
     [(0, 60, 30, False), (10, 60, 10, True), (10, 30, 60, True), (10, 5, 60, False), (10, 60, 30, False)],
 )
 def test_lowered_ttl_is_no_difference(ttl_min: int, theirs: int, ours: int, is_allowed: bool) -> None:
-    assert is_allowed == _Variation(ttl_min=ttl_min).allows_ttls(theirs, ours)
+    assert _Variation(ttl_min=ttl_min).allows_ttls(theirs, ours) == is_allowed

@@ -117,7 +117,7 @@ def test_folder(run_commands: RunCommands, cluster: FakeCluster) -> None:
         soa = zone.get(zone.name, SOA)
         assert servers is not None
         assert soa is not None
-        assert (from_text("ns1.example.org"), from_text("ns2.example.org")) == servers.rdatas
+        assert servers.rdatas == (from_text("ns1.example.org"), from_text("ns2.example.org"))
         assert soa.rdatas[0].startswith(servers.rdatas[0])
     assert cluster.entries[-1].reason == "move"
     assert from_text("example.com") not in cluster.state.zones
@@ -302,7 +302,7 @@ def test_later_import_takes_a_newer_serial(run_commands: RunCommands, cluster: F
     assert "+ @ 3600 IN SOA ns1.old.example. host.example.com. 2026020101 " in later.out
     assert "1 unchanged" in again.out
     # The older file removes the added record, but does not take the serial back.
-    assert (2026020102 if added else 2026020101) == cluster.state.zones[from_text("example.com")].serial
+    assert cluster.state.zones[from_text("example.com")].serial == (2026020102 if added else 2026020101)
 
 
 @pytest.mark.parametrize(
@@ -333,7 +333,7 @@ def test_signing_state_of_bind_is_left_out(run_commands: RunCommands, cluster: F
     assert done.code == 0
     assert "(TYPE65534) are skipped: example.com" in done.out
     rrsets = cluster.state.zones[from_text("example.com")].iter_rrsets()
-    assert [from_text("private.example.com")] == [rrset.name for rrset in rrsets if rrset.type == 65534]
+    assert [rrset.name for rrset in rrsets if rrset.type == 65534] == [from_text("private.example.com")]
 
 
 @pytest.mark.parametrize(("step", "is_loss"), [(2026010100, False), (2**31 - 1, True), (2**31, True)])
@@ -347,12 +347,12 @@ def test_serial_that_secondaries_may_ignore(
 
     import_serial(10)
     serial, output = import_serial(10 + step)
-    assert (10 if is_loss else 10 + step) == serial
-    assert is_loss == ("! refused" in output)
+    assert serial == (10 if is_loss else 10 + step)
+    assert ("! refused" in output) == is_loss
     if is_loss:
         assert f"first import the zone with the serial {10 + 2**30}" in output
         import_serial(10 + 2**30)
-        assert 10 + step == import_serial(10 + step)[0]
+        assert import_serial(10 + step)[0] == 10 + step
 
 
 def test_warning_names_its_owner_once(run_commands: RunCommands) -> None:

@@ -66,7 +66,7 @@ def test_records_become_services_and_back(
         assert [preview.code, done.code, again.code] == [12, 0, 0], (text, tables, done, again)
         assert "www.shop.test" in preview.out
         assert "warning" not in done.err
-        assert bool(tables) == (WWW in cluster.state.services)
+        assert (WWW in cluster.state.services) == bool(tables)
         assert answer(cluster, "shop.test") == [address]
         assert [address] == answer(cluster, "www.shop.test") or answer(cluster, "www.shop.test", CNAME)
         assert ("TXT" in text) == bool(answer(cluster, "www.shop.test", TXT))
@@ -203,9 +203,9 @@ def test_classes_that_compete_for_clients(
     source("www A 192.0.2.1\n", classes=(table,))
     *setup, result = run_commands(*commands, IMPORT)
     assert {step.code for step in setup} == {0}, setup
-    assert (3 if is_loss else ExitCode.DEGRADED) == result.code, result
-    assert is_loss == ("the class office" in result.out), result
-    assert is_loss == (from_text("shop.test") not in cluster.state.zones)
+    assert result.code == (3 if is_loss else ExitCode.DEGRADED), result
+    assert ("the class office" in result.out) == is_loss, result
+    assert (from_text("shop.test") not in cluster.state.zones) == is_loss
 
 
 @pytest.mark.parametrize(
@@ -266,7 +266,7 @@ def test_second_import_changes_its_own_class(
     for sites in (("fra",), ("ams", "fra")):
         source("", nearest_service("shop.test"), classes=({"name": "office", "sites": sites},))
         assert run_commands(IMPORT)[0].code == ExitCode.DEGRADED
-        assert ClientClass("office", ("10.1.0.0/16",), sites) == cluster.state.classes["office"].spec
+        assert cluster.state.classes["office"].spec == ClientClass("office", ("10.1.0.0/16",), sites)
 
 
 def test_undo(source: Source, run_commands: RunCommands, cluster: FakeCluster) -> None:
@@ -295,12 +295,12 @@ def test_undo(source: Source, run_commands: RunCommands, cluster: FakeCluster) -
         source(text, *tables, **fields)
         before = contents()
         code = ExitCode.DEGRADED if fields else ExitCode.DONE
-        assert code == run_commands(IMPORT)[0].code
-        assert before != contents()
+        assert run_commands(IMPORT)[0].code == code
+        assert contents() != before
         (undone,) = run_commands(f"undo {cluster.state.index} --yes")
         assert undone.code == 0, (text, undone)
         assert contents() == before, (text, undone)
-        assert code == run_commands(IMPORT)[0].code
+        assert run_commands(IMPORT)[0].code == code
 
 
 def test_drained_address_of_a_pool_does_not_return(source: Source, run_commands: RunCommands) -> None:

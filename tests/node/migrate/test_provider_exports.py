@@ -127,7 +127,7 @@ def test_second_import_keeps_failover(
     )
     assert {result.code for result in results} == {0}, results
     assert "a service answers for this name" in results[-1].out + results[-1].err
-    assert is_alias_kept == (APEX in cluster.state.aliases)
-    assert is_alias_kept != ("replaces an ALIAS to a service" in results[-1].out + results[-1].err)
+    assert (APEX in cluster.state.aliases) == is_alias_kept
+    assert ("replaces an ALIAS to a service" in results[-1].out + results[-1].err) != is_alias_kept
     assert fewer.code == 3
     assert "a manually created service" in fewer.out + fewer.err

@@ -41,7 +41,7 @@ def test_last_admin_token_expires(
         cluster.do(TOKEN.put(ApiToken(f"secret-{number}", number.to_bytes(32), scopes, end_ms), force=True))
     file_tokens = [Token("file", "00" * 32, scopes) for scopes in in_file]
     told = list(find_token_problems(cluster.state, file_tokens, NOW_MS))
-    assert found == [(each.code, each.severity) for each in told]
+    assert [(each.code, each.severity) for each in told] == found
     assert not any("secret-" in each.text for each in told)
 
 

@@ -236,7 +236,7 @@ def test_endpoints_have_the_keys_of_the_file(cluster: FakeCluster) -> None:
     (service,) = read_status(cluster.context(), peers(cluster))["services"]
     for endpoint, row in zip(stored.service.endpoints, service["endpoints"], strict=True):
         written = to_data(endpoint)
-        assert written == {key: row[key] for key in written}
+        assert {key: row[key] for key in written} == written
 
 
 def test_probe_problems(cluster: FakeCluster) -> None:
@@ -332,7 +332,7 @@ def test_health_of_components(
         assert reply.status_code == (503 if "[-]" in text else 200)
         assert reply.text == text
     health = api.get("/health")
-    assert well == health.status_code
+    assert health.status_code == well
     assert f"[-]{sick} not ok: why\n" in health.text
     as_json = api.get("/health", headers={"Accept": "application/json"})
     assert as_json.status_code == well

@@ -27,4 +27,4 @@ def signed(days_ago: int, step: SigningStep = "signed") -> ZoneSigning:
 )
 def test_every_signed_zone_must_have_expired(zones: list[ZoneSigning], is_expired: bool) -> None:
     signing = Map({from_text(f"zone{number}.test."): zone for number, zone in enumerate(zones)})
-    assert is_expired == bool(expired_signatures_reason(State(signing=signing), NOW_S))
+    assert bool(expired_signatures_reason(State(signing=signing), NOW_S)) == is_expired

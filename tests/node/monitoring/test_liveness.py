@@ -87,9 +87,9 @@ def test_self_check_of_dns(monkeypatch: pytest.MonkeyPatch) -> None:
             assert server.queries[0][12:] == b"\x07example\x03org\x00\x00\x06\x00\x01"
             count = len(server.queries)
             assert list(await asyncio.gather(check.silent(), check.silent())) == [(), ()]
-            assert count == len(server.queries)
+            assert len(server.queries) == count
             two_servers = SelfCheck(lambda: (server.address, silent_server.address), lambda: None)
-            assert (silent_server.address,) == await two_servers.silent()
+            assert await two_servers.silent() == (silent_server.address,)
             closed_port = SelfCheck(lambda: ("127.0.0.1:9",), lambda: None)
             assert await closed_port.silent() == ("127.0.0.1:9",)
             for each in (check, two_servers, closed_port):
@@ -109,7 +109,7 @@ def test_blocked_raft_thread_fails_liveness(monkeypatch: pytest.MonkeyPatch) -> 
         check = SelfCheck(tuple, lambda: None)
         liveness = LivenessChecks(cluster, check, prober)
         not_started = {"raft": "the Raft thread has not started", "probes": "the prober is not running"}
-        assert not_started | {"dns": ""} == await liveness.check()
+        assert await liveness.check() == not_started | {"dns": ""}
         await cluster.start()
         await prober.start()
         try:
@@ -282,7 +282,7 @@ def test_flood_does_not_restart_the_node(silent_address: str, is_flooded: bool) 
         prober = SimpleNamespace(is_running=False, summary=lambda: None)
         checks = LivenessChecks(cluster, self_check, prober, is_overloaded=server.is_overloaded)
         assert (await checks.check())["dns"] == f"no answer from {silent_address}"
-        assert is_flooded != bool(await checks.reason_to_restart())
+        assert bool(await checks.reason_to_restart()) != is_flooded
 
     asyncio.run(main())
 
@@ -293,7 +293,7 @@ def test_flood_of_the_workers_explains_a_lost_query(
 ) -> None:
     counts = itertools.count(1_000_000, datagrams)
     check = SelfCheck(lambda: (silent_address,), lambda: None, lambda: next(counts))
-    assert has_problem == bool(asyncio.run(LivenessChecks(None, check, None).answer_problem()))
+    assert bool(asyncio.run(LivenessChecks(None, check, None).answer_problem())) == has_problem
 
 
 def test_queries_to_another_address_do_not_explain_a_closed_port(silent_address: str) -> None:

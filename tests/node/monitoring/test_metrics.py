@@ -110,8 +110,12 @@ def test_state_metrics_equal_status(busy: Api) -> None:
     (push,) = status["pushes"]
     assert zone["serial"] == at(found, "zone_serial", zone="example.org")
     assert zone["rrsets"] == at(found, "zone_rrsets", zone="example.org")
-    assert (1, zone["rrsets"], 1, 3, 1) == tuple(
-        at(found, each) for each in ("zones", "rrsets", "services", "endpoints", "push_targets")
+    assert tuple(at(found, each) for each in ("zones", "rrsets", "services", "endpoints", "push_targets")) == (
+        1,
+        zone["rrsets"],
+        1,
+        3,
+        1,
     )
     assert {each["verdict"] for each in service["endpoints"]} == {"up", "down", "undecided"}
     for each in service["endpoints"]:
@@ -228,7 +232,7 @@ def test_without_quorum(busy: Api) -> None:
     assert at(found, "raft_has_quorum") == 0
     assert at(found, "raft_has_leader") == 0
     assert at(found, "raft_role", role="candidate") == 1
-    assert proposed == len(busy.cluster.entries)
+    assert len(busy.cluster.entries) == proposed
 
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool is not installed")

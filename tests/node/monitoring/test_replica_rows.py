@@ -55,7 +55,7 @@ def test_requests_to_replicas(
     monkeypatch.setattr(Peers, "_ask", ask)
     assert Api(with_replicas(cluster), peer_urls=VOTER_URLS).get(path).status_code == 200
     assert "http://ns2" in asked
-    assert count == len(asked - set(VOTER_URLS.values()))
+    assert len(asked - set(VOTER_URLS.values())) == count
 
 
 def test_replica_asks_another_only_with_shared_token(cluster: FakeCluster) -> None:
@@ -150,7 +150,7 @@ def test_replica_without_data_is_not_healthy(cluster: FakeCluster, match_index: 
 def test_announced_url_replaces_configured_one(cluster: FakeCluster, announced: str, used: str) -> None:
     moved = Peer("ns3", last_tags=NodeTags(api_url=announced).encode())
     cluster.replica = replace(cluster.replica, peers=(Peer("ns2"), moved))
-    assert used == cluster.context(peer_urls=VOTER_URLS).directory.urls_to_ask()["ns3"]
+    assert cluster.context(peer_urls=VOTER_URLS).directory.urls_to_ask()["ns3"] == used
 
 
 def test_replica_says_that_it_cannot_ask_another(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -67,10 +67,10 @@ def test_leaders_by_term() -> None:
     course.record(Replica(role="follower", leader=None, term=3), NOW_MS + 2)
     course.record(Replica(role="follower", leader="ns2", term=3), NOW_MS + 3)
     course.record(Replica(leader="ns1", term=5), NOW_MS + 4)
-    assert (
+    assert course.leader_terms == (
         LeaderTerm(3, "ns2", NOW_MS + 1, began=False),
         LeaderTerm(5, "ns1", NOW_MS + 4, began=True),
-    ) == course.leader_terms
+    )
     for term in range(6, 6 + 2 * LEADERS_MAX):
         course.record(Replica(term=term), NOW_MS + term)
     assert len(course.leader_terms) == LEADERS_MAX
@@ -87,7 +87,7 @@ def test_merge() -> None:
         LeaderTerm(2, "b", 70, True),
         LeaderTerm(2, "b", 65, True),
     )
-    assert [LeaderTerm(2, "b", 65, True), LeaderTerm(1, "a", 50, True)] == list(merge_leader_terms(seen))
+    assert list(merge_leader_terms(seen)) == [LeaderTerm(2, "b", 65, True), LeaderTerm(1, "a", 50, True)]
 
 
 def told(**fields: Any) -> dict[str, PeerAnswer]:

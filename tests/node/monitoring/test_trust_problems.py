@@ -41,7 +41,7 @@ def test_certificate_expiry(in_days: float, expected: list[tuple[str, str]]) -> 
     """Nothing while there is time, a warning in the last 30 days, critical afterwards; with the command that renews."""
     found = list(find_trust_problems([ending("ns3", in_days)]))
     assert [(each.code, each.severity) for each in found] == expected
-    assert [["qdns", "cert", "renew", "ns3"]] * len(expected) == [each.next for each in found]
+    assert [each.next for each in found] == [["qdns", "cert", "renew", "ns3"]] * len(expected)
     assert all("ns3" in each.text for each in found)
 
 

@@ -52,7 +52,7 @@ def problems(cluster: FakeCluster) -> list[tuple[str, str, str]]:
 )
 def test_imported_signatures_that_end(cluster: FakeCluster, left_s: tuple[int, ...], severity: str) -> None:
     put(decided(cluster), ZONE, signatures(ZONE, SOA, *left_s))
-    assert ([("foreign_signatures_end", "example.org", severity)] if severity else []) == problems(cluster)
+    assert problems(cluster) == ([("foreign_signatures_end", "example.org", severity)] if severity else [])
 
 
 def test_scan_finds_a_signature_below_the_apex(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:

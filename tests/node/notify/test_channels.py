@@ -110,7 +110,7 @@ def test_webhook() -> None:
         "problem",
         "2023-11-14T22:13:20.000+00:00",
     )
-    assert DOWN.data == reply["data"]
+    assert reply["data"] == DOWN.data
     assert body == repeated
     assert headers["idempotency-key"] == repeated_headers["idempotency-key"]
 
@@ -200,7 +200,7 @@ def test_chat_message_with_several_notifications() -> None:
         asyncio.run(send_chat(Chat(f"ntfy://{address}/dns"), *[NOTIFICATION] * 100))
     ((_, content, *_),) = receiver.requests
     body = json.loads(content)
-    assert f"{NOTIFICATION.title} (and 99 more)" == body["title"]
+    assert body["title"] == f"{NOTIFICATION.title} (and 99 more)"
     assert body["message"].startswith("Decided by 2 of 3 nodes\nAlso:\n" + f"{NOTIFICATION.title}\n" * 20)
     assert "For the rest, see qdns status" in body["message"]
     assert len(body["title"] + body["message"]) < 2_000
@@ -250,7 +250,7 @@ def test_script(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     keys = ("QDNS_EVENT", "QDNS_SEVERITY", "QDNS_PHASE", "QDNS_ID", "QDNS_ENDPOINT")
     assert tuple(environment[key] for key in keys) == expected
     assert NOTIFICATION.body() == body
-    assert [str(out), "$(touch x); *"] == words
+    assert words == [str(out), "$(touch x); *"]
 
 
 def test_script_errors() -> None:
@@ -352,8 +352,8 @@ def test_mail() -> None:
         "Decided by 2 of 3 nodes",
         "2023-11-14T22:13:20.000+00:00  endpoint.down",
     ]
-    assert sorted([b"RCPT TO:<ops@example.net>\r\n", b"RCPT TO:<b@example.net>\r\n"] * 2) == sorted(
-        line for line in server.lines if line.startswith(b"RCPT")
+    assert sorted(line for line in server.lines if line.startswith(b"RCPT")) == sorted(
+        [b"RCPT TO:<ops@example.net>\r\n", b"RCPT TO:<b@example.net>\r\n"] * 2
     )
 
 
@@ -378,7 +378,7 @@ def test_mail_errors(rejected: str, text: str) -> None:
     fields = {"user": "u", "password": "hunter2hunter2"} if rejected == "AUTH" else {}
     with serving(server := MailServer(rejected, "AUTH PLAIN")), pytest.raises(NotificationError) as caught:
         asyncio.run(send_mail(server.channel(**fields), [NOTIFICATION]))
-    assert text == str(caught.value)
+    assert str(caught.value) == text
 
 
 @pytest.mark.parametrize("refusal", ["550 no such mailbox", "450 try later"])

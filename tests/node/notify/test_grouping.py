@@ -172,4 +172,4 @@ def test_dead_node_is_reported_to_people_only_by_its_alarm(receiver: Receiver, c
         world.log.do(ClearVotes(NODES[0]))
 
     run(world, scenario)
-    assert count == len(world.messages)
+    assert len(world.messages) == count

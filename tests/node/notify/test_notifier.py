@@ -106,7 +106,7 @@ def test_failed_notification_is_repeated_by_all_nodes() -> None:
 
     run_notifiers(world, scenario)
     assert len(world.accepted) == 1
-    assert set(NODES) == {node for _, node in world.attempts}
+    assert {node for _, node in world.attempts} == set(NODES)
     pauses = [later - earlier for (earlier, _), (later, _) in itertools.pairwise(world.attempts)]
     assert max(pauses) > 250
     assert len(world.attempts) < 25
@@ -288,10 +288,10 @@ def test_no_notifications_during_maintenance() -> None:
         await asyncio.sleep(30)
 
     run_notifiers(world, scenario)
-    assert [
+    assert world.keys() == [
         *world.keys_of("maintenance.started", "maintenance.ended"),
         *world.keys_of("verdict.changed")[2:],
-    ] == world.keys()
+    ]
     ended = next(each for each in world.log.state.events.values() if each.kind == "maintenance.ended")
     assert ended.data["down"] == "192.0.2.1"
 
@@ -376,7 +376,7 @@ def test_older_report_is_ignored() -> None:
     assert progress.failures == 0
     assert progress.delivered == 1
     world.log.do(ReportNotification("ops", "ns2", "skipped", end + 100))
-    assert end == world.log.state.receivers["ops"].next
+    assert world.log.state.receivers["ops"].next == end
 
 
 def test_reload_of_receivers() -> None:

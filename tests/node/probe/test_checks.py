@@ -61,8 +61,8 @@ UNTRIED_CASES = [
 def test_composite_with_untried_parts(results, options, up, tried):
     """The result is untried if the untried part could have changed it."""
     result = combine(results, **options)
-    assert up == result.up
-    assert tried == result.tried
+    assert result.up == up
+    assert result.tried == tried
 
 
 def test_composite_evidence():

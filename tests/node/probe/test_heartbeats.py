@@ -122,7 +122,7 @@ def test_endpoint_that_changes_node_stays_up() -> None:
         assert world.votes("jobs", "ns2") == {ADDRESS: True}
         before = vote_commands(world)
         await send_heartbeats(world, 600, "ns2")
-        assert before == vote_commands(world)
+        assert vote_commands(world) == before
 
     run(script)
 

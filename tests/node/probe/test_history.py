@@ -94,7 +94,7 @@ def test_bars_show_the_worst_state_and_unseen_time_is_unknown():
     observer.watch(1790, observer.state("down", "down", maintenance=Maintenance(1, 1)))
     bars = observer.history.availability(WWW)
     expected = ["unknown", "up", "degraded", "down", "unknown", "partial", "unknown", "maintenance"]
-    assert ["unknown"] * 40 + expected == [bar.state for bar in bars]
+    assert [bar.state for bar in bars] == ["unknown"] * 40 + expected
     assert (
         100 * 6240 / 6300
         == uptime_percent(bars)

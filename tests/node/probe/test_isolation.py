@@ -50,7 +50,7 @@ def test_node_without_network_is_isolated():
     summary = run_probers(world, script, "ns1", "ns2")
     assert summary.is_isolated
     assert down_votes(world) == []
-    assert [ClearVotes("ns1")] == clear_votes_commands(world)
+    assert clear_votes_commands(world) == [ClearVotes("ns1")]
     assert world.votes("a") == {}
     assert world.votes("b") == {}
     assert set(world.votes("a", "ns2").values()) == {True}
@@ -339,7 +339,7 @@ def test_isolated_node_casts_no_votes():
         return before, len([command for command in vote_commands(world) if command.node == "ns1"])
 
     before, after = run_probers(world, script, "ns1", "ns2")
-    assert before == after
+    assert after == before
     assert before > 0
 
 
@@ -407,7 +407,7 @@ def test_standby_is_not_published_when_the_uplink_returns(others, seconds):
     assert before.is_down is True
     assert after.is_down is False
     assert after.published == (ACTIVE,)
-    assert before.published_index == after.published_index
+    assert after.published_index == before.published_index
 
 
 def test_standby_takes_over_from_a_primary_that_died_without_uplink():
@@ -564,7 +564,7 @@ def test_missing_heartbeats_start_a_hold_unless_the_uplink_was_lost(is_uplink_lo
         await send_heartbeats(10, ACTIVE, STANDBY)
 
     run_probers(world, script, *NODES)
-    assert (((ACTIVE,), []) if is_uplink_lost else ((STANDBY,), [ACTIVE])) == published_and_holds(world)
+    assert published_and_holds(world) == (((ACTIVE,), []) if is_uplink_lost else ((STANDBY,), [ACTIVE]))
 
 
 def test_uplink_that_returns_for_a_moment_starts_no_hold():

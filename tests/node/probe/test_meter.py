@@ -13,5 +13,5 @@ def test_delay_is_compared_with_the_interval(delay_s: float, interval_s: float, 
     meter = Meter(probes_max=10)
     meter.start(0.0, interval_s)
     meter.start(delay_s, interval_s)
-    assert late_percent == meter.late_percent
-    assert delay_s == meter.schedule_delay_s
+    assert meter.late_percent == late_percent
+    assert meter.schedule_delay_s == delay_s

@@ -57,7 +57,7 @@ def test_vote_is_withdrawn_after_untried_probes(before):
 
     took_s, count = run_probers(world, script)
     assert VOTE_S - 1 < took_s < VOTE_S + 2.5
-    assert {UNTRIED.evidence} == {each.evidence for command in withdrawals(world) for each in command.votes}
+    assert {each.evidence for command in withdrawals(world) for each in command.votes} == {UNTRIED.evidence}
     assert len(world.proposed) - count <= 4
 
 

@@ -130,7 +130,7 @@ def test_one_update_per_change_without_failures() -> None:
     world = run_virtually(main())
     assert world.is_complete()
     assert len(world.server.updates) <= world.changes + 1
-    assert {rendezvous_order(NODES, "far")[0]} == {node for node, _ in world.server.updates}
+    assert {node for node, _ in world.server.updates} == {rendezvous_order(NODES, "far")[0]}
 
 
 async def run_round(steps: Steps) -> None:

@@ -98,7 +98,7 @@ def test_deleted_service_is_desired_empty_until_report() -> None:
     assert desired_of(log)[(WWW, A)].rdatas == ()
     log.do(ReportPush("far", "ns1", goal, True))
     assert desired_of(log) == {}
-    assert goal == latest_change_index(log.state, log.state.targets["far"].spec)
+    assert latest_change_index(log.state, log.state.targets["far"].spec) == goal
 
 
 def test_kept_records_of_deleted_service_stay_on_target() -> None:
@@ -159,7 +159,7 @@ def test_unrelated_entries_make_no_new_plan() -> None:
     log = with_target("192.0.2.1")
     goal = latest_change_index(log.state, log.state.targets["far"].spec)
     log.do(TARGET.put(target("another")), ReportPush("far", "ns2", 1, False, "silent"))
-    assert goal == latest_change_index(log.state, log.state.targets["far"].spec)
+    assert latest_change_index(log.state, log.state.targets["far"].spec) == goal
     log.do(PutEndpoint(WWW, Endpoint("192.0.2.7")))
     assert log.state.index == latest_change_index(log.state, log.state.targets["far"].spec)
 
@@ -187,7 +187,7 @@ def test_all_records_except_soa_and_apex_ns() -> None:
     log.do(ChangeZone(ZONE, (PutRRset(rrset("mail", "MX", "10 mx.example.net.")),)))
     log.do(ChangeZone(ZONE, (PutRRset(rrset("sub", "NS", "ns.example.net.")),)))
     keys = desired_of(log).keys()
-    assert {(from_text("mail", ZONE), 15), (from_text("sub", ZONE), NS)} == keys
+    assert keys == {(from_text("mail", ZONE), 15), (from_text("sub", ZONE), NS)}
     assert (ZONE, SOA) not in keys
     assert log.state.index == latest_change_index(log.state, log.state.targets["far"].spec)
     log.do(ReportPush("far", "ns1", latest_change_index(log.state, log.state.targets["far"].spec), True))
@@ -207,7 +207,7 @@ def test_apex_ns_on_request(apex_ns: bool) -> None:
     log.do(ChangeZone(ZONE, (PutRRset(old),)))
     log.do(ChangeZone(ZONE, (PutRRset(new),)))
     desired = desired_of(log)
-    assert ({(ZONE, NS)} if apex_ns else set()) == desired.keys()
+    assert desired.keys() == ({(ZONE, NS)} if apex_ns else set())
     if apex_ns:
         assert new.rdatas == desired[ZONE, NS].rdatas
         assert old.rdatas[0] in desired[ZONE, NS].owned
@@ -253,9 +253,9 @@ def test_deleted_zone_stays_on_target() -> None:
     log.do(*step("static", 1), *step("static", 2))
     present = sync(log)
     log.do(DeleteZone(ZONE))
-    assert present == apply_desired(present, desired_of(log))
+    assert apply_desired(present, desired_of(log)) == present
     log.do(TARGET.put(target("another")), PutZone(ZONE, SETTINGS), *step("static", 2))
-    assert [from_text("static2", ZONE)] == [name for name, _ in apply_desired(present, desired_of(log))]
+    assert [name for name, _ in apply_desired(present, desired_of(log))] == [from_text("static2", ZONE)]
     sync(log)
     assert log.state.deliveries["far"].removed_records == ()
 
@@ -295,7 +295,7 @@ def test_import_into_large_zone_makes_target_partial(monkeypatch: pytest.MonkeyP
         monkeypatch.setattr("node.state.draft.COMPARED_RRSETS_MAX", limit)
         change = PutRRset(rrset(f"new{limit}", "A", "192.0.2.9"))
         log.do(StageImport("i", ZONE, 0, (change,)), CommitImport(ZONE, "i", 1))
-        assert is_forgotten == log.state.deliveries.get("far", Delivery()).forgotten
+        assert log.state.deliveries.get("far", Delivery()).forgotten == is_forgotten
 
 
 @pytest.mark.parametrize(("count", "omitted", "pushed"), [(100_000, (), [ZONE]), (100_001, (ZONE,), [])])
@@ -417,17 +417,17 @@ def test_sentinel_round_trip() -> None:
 def test_assignment_order() -> None:
     """The node that pushed last is first. Failed nodes are not waited for."""
     ranked = rendezvous_order(NODES, "far")
-    assert sorted(NODES) == sorted(ranked)
-    assert ranked == rendezvous_order(tuple(reversed(NODES)), "far")
+    assert sorted(ranked) == sorted(NODES)
+    assert rendezvous_order(tuple(reversed(NODES)), "far") == ranked
     assert len({rendezvous_order(NODES, f"target{number}")[0] for number in range(20)}) > 1
     last = ranked[2]
     delivery = Delivery(
         applied_index=7, attempts=((last, PushAttempt(7, True, 0)), (ranked[0], PushAttempt(7, False, 0)))
     )
     ordered = assignment_order(NODES, "far", delivery)
-    assert (last, ranked[0], ranked[1]) == ordered
+    assert ordered == (last, ranked[0], ranked[1])
     assert delivery.has_failed(ranked[0])
-    assert (last,) == preferred_nodes(ranked[1], ordered, delivery, None)
+    assert preferred_nodes(ranked[1], ordered, delivery, None) == (last,)
     assert preferred_nodes(ranked[1], ordered, delivery, {ranked[0], ranked[1]}) == ()
 
 
@@ -438,7 +438,7 @@ def test_drained_endpoint_is_not_desired() -> None:
     index = log.state.index
     assert addresses("192.0.2.2") == desired_of(log)[(WWW, A)].rdatas
     log.do(SetOverrides((EndpointKey(WWW, "192.0.2.2"),), "up"))
-    assert index == latest_change_index(log.state, log.state.targets["far"].spec)
+    assert latest_change_index(log.state, log.state.targets["far"].spec) == index
 
 
 def test_zone_without_history_is_searched_once() -> None:

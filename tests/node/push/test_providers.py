@@ -99,10 +99,10 @@ def test_push_is_idempotent(service: FakeService) -> None:
     """The TTL is at least the provider's minimum."""
     assert len(service.push(desired("192.0.2.1", "192.0.2.2"))) == 1
     assert service.texts() == ["192.0.2.1", "192.0.2.2"]
-    assert max(5, service.fake.ttl_min) == service.fake.rrsets[("www.example.org", "A")][0]
+    assert service.fake.rrsets[("www.example.org", "A")][0] == max(5, service.fake.ttl_min)
     writes = service.fake.writes
     assert service.push(desired("192.0.2.1", "192.0.2.2")) == ()
-    assert writes == service.fake.writes
+    assert service.fake.writes == writes
     service.push(desired("192.0.2.3", known=("192.0.2.1", "192.0.2.2")))
     assert service.texts() == ["192.0.2.3"]
     service.push(desired(known=("192.0.2.3",)))
@@ -172,8 +172,8 @@ def test_providers_with_single_records_support_only_addresses(kind: str) -> None
         result = service.deliver(
             desired("192.0.2.1"), DesiredRRset(text.name, text.type, 60, text.rdatas, text.rdatas), gone
         )
-        assert [((text.name, type_from_text("TXT")), "type")] == [
-            (key, error.code) for key, error in result.failed.items()
+        assert [(key, error.code) for key, error in result.failed.items()] == [
+            ((text.name, type_from_text("TXT")), "type")
         ]
         assert service.texts() == ["192.0.2.1"]
 
@@ -183,7 +183,7 @@ def test_refused_record_does_not_stop_others(service: FakeService) -> None:
     names = [*(f"a{number}" for number in range(8)), "bad", *(f"z{number}" for number in range(8))]
     for address in ("192.0.2.1", "192.0.2.2"):
         result = service.deliver(*(desired(address, name=name, known=("192.0.2.1",)) for name in names))
-        assert [(from_text("bad", ZONE), A)] == list(result.failed)
+        assert list(result.failed) == [(from_text("bad", ZONE), A)]
         assert "not accepted" in str(next(iter(result.failed.values())))
         assert all([address] == service.texts(f"{name}.example.org") for name in names if name != "bad")
 
@@ -468,7 +468,7 @@ def test_powerdns_server(tmp_path: Any) -> None:
         server.tool("add-record", "example.org", "taken", "CNAME", "elsewhere.test.")
         names = ("free", "taken", "zfree")
         result = deliver_to(target, *(desired("192.0.2.9", name=name) for name in names), token=server.api_key)
-        assert [(from_text("taken", ZONE), A)] == list(result.failed)
+        assert list(result.failed) == [(from_text("taken", ZONE), A)]
         assert ["192.0.2.9"] == server.ask("free.example.org") == server.ask("zfree.example.org")
         with pytest.raises(PushError) as caught:
             push(target, desired("192.0.2.1"), token="wrong")

@@ -143,7 +143,7 @@ def test_changes_by_others_are_repaired() -> None:
         await asyncio.sleep(1)  # the repair is reported, as resolvers may have what was there before
         entries = len(nodes.log.entries)
         await asyncio.sleep(300)
-        assert entries == len(nodes.log.entries)
+        assert len(nodes.log.entries) == entries
 
     run_pushers(scenario)
 
@@ -169,7 +169,7 @@ def test_waits_use_the_ttl_that_the_target_gave(
             await until(nodes.is_synced, "synced")
 
     run_virtually(main())
-    assert waited_ttl == find_exposure(nodes.log.state, "192.0.2.1").former[0].ttl
+    assert find_exposure(nodes.log.state, "192.0.2.1").former[0].ttl == waited_ttl
 
 
 def test_min_interval_merges_changes() -> None:
@@ -575,7 +575,7 @@ def test_long_outage_of_target_writes_few_entries(monkeypatch: pytest.MonkeyPatc
         team.server.unreachable_for = set()
         await until(team.is_synced, "synced again", limit_s=180)
         assert addresses("192.0.2.1", "192.0.2.2", "192.0.2.3") == team.server.rdatas()
-        assert {from_text("www", ZONE)} == {name for name, type_ in team.server.rrsets if type_ == A}
+        assert {name for name, type_ in team.server.rrsets if type_ == A} == {from_text("www", ZONE)}
         assert team.log.state.deliveries["far"].removed_records == ()
 
     run_pushers(scenario, retry_max_s=120.0)
@@ -624,7 +624,7 @@ def test_slow_node_does_not_undo_a_newer_push(monkeypatch: pytest.MonkeyPatch, s
 
     monkeypatch.setattr(MemoryClient, slow_call, call)
     nodes = run_pushers(scenario, serial_every_s=600.0, verify_every_s=600.0)
-    assert {"read": 2, "replace": 4}[slow_call] == len(nodes.server.updates)
+    assert len(nodes.server.updates) == {"read": 2, "replace": 4}[slow_call]
 
 
 def test_node_that_was_cut_off_repairs_its_late_push(monkeypatch: pytest.MonkeyPatch) -> None:

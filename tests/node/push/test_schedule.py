@@ -101,5 +101,5 @@ def test_reset_forgets_failures() -> None:
     )
     former_proofs = schedule.proofs
     schedule.reset()
-    assert schedule == make_schedule(proofs=schedule.proofs)
+    assert make_schedule(proofs=schedule.proofs) == schedule
     assert schedule.proofs is not former_proofs

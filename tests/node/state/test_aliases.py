@@ -233,7 +233,7 @@ def test_an_import_ends_with_its_zone(aliased: MemoryCluster) -> None:
     signature = rrset("@", "RRSIG", "SOA 13 2 60 20300101000000 20200101000000 1 example.org. AAAA")
     accept(aliased, StageImport("id", ZONE, 0, ()), DeleteService(WWW), DeleteZone(ZONE))
     accept(aliased, PutZone(ZONE, SETTINGS, (soa, signature)))
-    assert serial == aliased.state.zones[ZONE].serial
+    assert aliased.state.zones[ZONE].serial == serial
     assert aliased.do(CommitImport(ZONE, "id", 1)).result.hint == "import the zone again"
 
 
@@ -343,7 +343,7 @@ def test_a_secondary_never_gets_a_version_without_addresses(cluster: MemoryClust
     (data,) = ixfr(parse(query("example.org. AXFR")), zone, zone.get(ZONE, SOA), serial)
     records = [records[0] for records in dns.message.from_wire(data, xfr=True).answer]
     texts = [record.serial if record.rdtype == SOA else record.address for record in records]
-    assert [zone.serial, serial, "192.0.2.80", zone.serial, "198.51.100.1", "2001:db8::1", zone.serial] == texts
+    assert texts == [zone.serial, serial, "192.0.2.80", zone.serial, "198.51.100.1", "2001:db8::1", zone.serial]
 
 
 def test_dns_never_shows_the_record() -> None:

@@ -139,7 +139,7 @@ def _check_aliases(state: State) -> None:
     for zone in state.zones.values():
         rrsets = list(zone.iter_rrsets())
         enabled = {rrset.name: rrset for rrset in rrsets if rrset.type == ALIAS and not rrset.disabled}
-        assert enabled == dict(zone.aliases)
+        assert dict(zone.aliases) == enabled
         if zone.name not in state.secondary_zones:
             expected |= {name: read_alias(zone.name, alias) for name, alias in enabled.items()}
         for rrset in rrsets:
@@ -196,7 +196,7 @@ def _check_ixfr(before: Zone, after: Zone) -> None:
     is_adding = True
     for row in flatten(_change_records(deltas, soa))[1:-1]:
         is_adding ^= row[1] == SOA
-        assert is_adding != (row in records), row
+        assert (row in records) != is_adding, row
         records ^= {row}
     assert set(flatten(_zone_records(after, soa))) == records
 

@@ -83,8 +83,8 @@ def wire_text(rdata: bytes) -> str:
 )
 def test_text(typed: str, shown: str) -> None:
     rdata = rdata_from_input(HTTPS, typed, ZONE)
-    assert shown == rdata_to_text(HTTPS, rdata)
-    assert rdata == rdata_from_input(HTTPS, shown, None)
+    assert rdata_to_text(HTTPS, rdata) == shown
+    assert rdata_from_input(HTTPS, shown, None) == rdata
 
 
 @pytest.mark.parametrize(
@@ -102,9 +102,9 @@ def test_hints_follow_a_service_in_the_same_version(is_signed: bool) -> None:
     serial = server.cluster.state.zones[ZONE].serial
     server.vote("192.0.2.2", up=False)
     assert answered(server) == WITHOUT_SECOND
-    assert WITHOUT_SECOND.replace(" . ", " WWW.example.org. ") == answered(server, "@")
+    assert answered(server, "@") == WITHOUT_SECOND.replace(" . ", " WWW.example.org. ")
     zone = server.cluster.state.zones[ZONE]
-    assert serial + 1 == zone.serial
+    assert zone.serial == serial + 1
     assert findings(zone) == []
     server.do(put("www", "HTTPS", AUTO))
     assert zone is server.cluster.state.zones[ZONE]
@@ -185,7 +185,7 @@ def test_failover_during_an_import() -> None:
     server.vote("192.0.2.2", up=False)
     server.do(CommitImport(ZONE, "i", 1))
     assert answered(server) == WITHOUT_SECOND
-    assert WITHOUT_SECOND.replace(" . ", " www.example.org. ") == answered(server, "new")
+    assert answered(server, "new") == WITHOUT_SECOND.replace(" . ", " www.example.org. ")
 
 
 def test_new_zone_has_hints(cluster: MemoryCluster) -> None:

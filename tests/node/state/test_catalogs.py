@@ -49,7 +49,7 @@ def test_a_catalog_lists_each_selected_zone_once(entries: list[list[Command]]) -
         state = cluster.do(BatchCommand(tuple(steps))).state
         for name, known in state.catalogs.items():
             selected = {zone for zone in state.zones if zone not in state.catalogs and known.spec.selects(zone)}
-            assert selected == set(members_of(state, name))
+            assert set(members_of(state, name)) == selected
             listed = [zone for zone, _ in iter_members(state.zones[name])]
             assert len(listed) == len(set(listed))
             assert set(listed) <= set(state.zones)
@@ -64,8 +64,8 @@ def test_a_zone_that_is_created_again_has_another_label(cluster: MemoryCluster) 
     assert group.rdatas == (b"\x05shops",)
     accept(cluster, BatchCommand((DeleteZone(SHOP), PutZone(SHOP, SETTINGS))))
     after = members_of(cluster.state, ONE)
-    assert before[ZONE] == after[ZONE]
-    assert before[SHOP] != after[SHOP]
+    assert after[ZONE] == before[ZONE]
+    assert after[SHOP] != before[SHOP]
 
 
 def test_a_moved_zone_keeps_its_label(cluster: MemoryCluster) -> None:

@@ -107,9 +107,9 @@ def test_undo(command: Command) -> None:
     cluster = with_classes(command)
     entry = find_entry(cluster.state.audit, cluster.state.index)
     assert entry is not None
-    assert before != contents(cluster.state)
+    assert contents(cluster.state) != before
     cluster.do(BatchCommand(plan_undo(cluster.state, entry, lambda: None).steps))
-    assert before == contents(cluster.state)
+    assert contents(cluster.state) == before
 
 
 def test_plan_moves_a_network_and_prunes_only_unused_classes() -> None:

@@ -35,7 +35,7 @@ ENTRY = Entry(command=SetFormat(format=1), at_ms=1_700_000_000_000, actor="a nam
 def test_round_trip() -> None:
     assert set(map(type, COMMANDS)) == set(command_classes())
     for entry in ENTRIES:
-        assert entry == decode(encode(entry))
+        assert decode(encode(entry)) == entry
 
 
 @given(st.integers(0, len(encode(ENTRY)) - 1), st.integers(1, 255), st.binary(max_size=60))
@@ -57,7 +57,7 @@ def test_entry_has_format_of_its_command(monkeypatch: pytest.MonkeyPatch) -> Non
     assert old[0] == 1
     assert new[0] == 2
     assert ENTRY == decode(old, 1) == decode(old, 2)
-    assert ClearVotes("ns1") == decode(new, 2).command
+    assert decode(new, 2).command == ClearVotes("ns1")
     with pytest.raises(
         BadCommand, match="has format 2, and this version reads formats up to 1: upgrade this node"
     ):

@@ -61,7 +61,7 @@ class TestApply:
             ) as raised:
                 node.apply(1, encode(Entry(SetFormat(2), 0)))
             assert raised.value.exit_code == 3
-            assert State() == node.state
+            assert node.state == State()
         assert node.skipped is None
 
     def test_old_node_rejects_newer_snapshot(self) -> None:

@@ -41,8 +41,8 @@ def test_repeated_request_gets_first_result(key: int | str) -> None:
     again = do(other.state, put("192.0.2.1"), request_id(key))
     third = do(again.state, put("192.0.2.1"), request_id(key, since=2))
     assert first.result == again.result == third.result
-    assert Changed() == again.changed
-    assert Changed() == third.changed
+    assert again.changed == Changed()
+    assert third.changed == Changed()
     assert with_index(other.state, third.state.index) == third.state
 
 
@@ -59,7 +59,7 @@ def test_repeated_request_gets_first_refusal() -> None:
 def test_recorded_refusal_is_final() -> None:
     """The request was refused before it reached the log."""
     declined = do(seeded().state, RecordRefusal("not-found", "there is no such thing", "look"), request_id("k"))
-    assert Refused(2, "not-found", "there is no such thing", "look") == declined.result
+    assert declined.result == Refused(2, "not-found", "there is no such thing", "look")
     late = do(declined.state, put("192.0.2.1"), request_id("k"))
     assert declined.result == late.result
     assert with_index(declined.state, 3) == late.state
@@ -91,8 +91,8 @@ def test_request_ids_are_per_node_and_type() -> None:
 
 def test_no_result_is_stored_without_request_id() -> None:
     state = do(seeded().state, put("192.0.2.1"), None).state
-    assert ResultCache() == state.node_requests
-    assert ResultCache() == state.client_requests
+    assert state.node_requests == ResultCache()
+    assert state.client_requests == ResultCache()
 
 
 def test_evicted_request_is_stale(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -146,8 +146,8 @@ def test_duplicates_in_any_order_are_applied_once(
             reference = plain.state
             results[key] = applied.result
             assert plain.result == applied.result
-    assert reference == without_results(state_)
-    assert state_ == load(dump(state_))
+    assert without_results(state_) == reference
+    assert load(dump(state_)) == state_
 
 
 @given(st.lists(st.integers(0, 7), max_size=60), st.integers(1, 4), st.integers(0, 20))
@@ -193,5 +193,5 @@ def test_text_of_a_refusal_is_not_in_the_digest() -> None:
         return digest(apply_entry(State(), 1, Entry(refusal, 0, request_id=RequestId("ns1", 1, b"", 0))).state)
 
     usual = digest_after(RecordRefusal("conflict", "one wording", "a hint"))
-    assert usual == digest_after(RecordRefusal("conflict", "another wording", ""))
-    assert usual != digest_after(RecordRefusal("invalid", "one wording", "a hint"))
+    assert digest_after(RecordRefusal("conflict", "another wording", "")) == usual
+    assert digest_after(RecordRefusal("invalid", "one wording", "a hint")) != usual

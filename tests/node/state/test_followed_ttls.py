@@ -162,10 +162,10 @@ def test_answers_transfers_and_pushes(is_signed: bool) -> None:
         zone = state.zones[ZONE]
         for type_, ttl in expected.items():
             response = server.ask(question("@", type_, dnssec=True), OTHER)
-            assert [ttl] * (1 + is_signed) == [records.ttl for records in response.answer]
+            assert [records.ttl for records in response.answer] == [ttl] * (1 + is_signed)
             if is_signed:
                 server.validate(response)
-                assert ttl == response.answer[1][0].original_ttl
+                assert response.answer[1][0].original_ttl == ttl
         assert not is_signed or findings(zone) == []
         soa = zone.get(ZONE, SOA)
         assert soa is not None

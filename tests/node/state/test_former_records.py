@@ -149,9 +149,9 @@ def test_new_service_remembers_the_wildcard_that_answered(
     log.do(put("*", SERVER))
     log.do(record(f"{existing}.example.org", "TXT", "text"))
     log.do(pool(WWW, OTHER))
-    assert ([WWW] if is_covered else []) == [
-        format_name(row.name) for row in find_exposure(log.state, SERVER).former
-    ]
+    assert [format_name(row.name) for row in find_exposure(log.state, SERVER).former] == (
+        [WWW] if is_covered else []
+    )
 
 
 def test_many_names_below_a_large_wildcard_make_few_rows(log: HostCluster) -> None:

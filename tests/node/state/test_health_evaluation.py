@@ -60,7 +60,7 @@ def test_replicas_agree(service: PutService, commands: list[Any], restarted_at: 
             second_replica = load(dump(second_replica))
         check_consistency(first_replica)
     assert digest(first_replica) == digest(second_replica)
-    assert first_replica == load(dump(first_replica))
+    assert load(dump(first_replica)) == first_replica
 
 
 def check_consistency(state: State) -> None:

@@ -142,7 +142,7 @@ def test_addresses_inherit_the_settings_of_their_name():
     endpoint = Endpoint(HostName(FRA), priority=2, site="fra", tags=("k8s",), probe_from=("ns1",))
     cluster.do(with_endpoints(endpoint))
     _, (address, state) = iter_endpoints(cluster.stored)
-    assert replace(endpoint, address=ONE) == address
+    assert address == replace(endpoint, address=ONE)
     assert [node for node, _ in state.votes] == ["ns1"]
 
 
@@ -453,8 +453,8 @@ def test_registration_changes_neither_the_definition_nor_the_audit_log_of_the_se
     cluster.do(SetOverrides(keys(TWO), "up"))
     before = cluster.stored
     applied = cluster.do(record(FRA, "A", ONE, THREE))
-    assert before.service == cluster.stored.service
-    assert before.index == cluster.stored.index
+    assert cluster.stored.service == before.service
+    assert cluster.stored.index == before.index
     assert not read_changes(find_entry(cluster.state.audit, applied.result.index)).objects
     assert not make_plan(cluster.state, DesiredState((), (before.service,))).steps
     assert cluster.www == [ONE]

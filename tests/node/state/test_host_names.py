@@ -536,7 +536,7 @@ def test_a_cname_leaves_a_deleted_name_if_another_endpoint_is_up(cluster):
     cluster.do(record(nyc, "A", "192.0.2.2"))
     cluster.do(unchecked(WWW, fra, nyc, answer="cname"))
     cluster.do(record(fra, "A"))
-    assert nyc == cluster.answer(WWW)
+    assert cluster.answer(WWW) == nyc
 
 
 def test_an_empty_cname_service_has_no_addresses_for_classes(cluster):

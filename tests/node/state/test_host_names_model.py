@@ -202,9 +202,9 @@ def assert_host_names_equal_the_model(state: State) -> None:
             if host.publisher is not None:
                 assert host.publisher == model.target(key), key
             elif host.lookup:
-                assert {outside_address(host.lookup)} == model.target(key), key
+                assert model.target(key) == {outside_address(host.lookup)}, key
             else:
-                assert set(() if host.unresolved_ms else host.addresses) == model.target(key), key
+                assert model.target(key) == set(() if host.unresolved_ms else host.addresses), key
 
 
 def iter_changes() -> Iterator[list[Command]]:

@@ -93,7 +93,7 @@ def test_removed_node_cannot_repeat_its_join_unless_it_cancelled(actor: str, may
     log.use("a", "machine")
     log.set_members(FIRST, SECOND)
     log.set_members(FIRST, actor=actor)
-    assert may_repeat == (log.use("a", "machine") == "")
+    assert (log.use("a", "machine") == "") == may_repeat
 
 
 def test_expired_tokens_are_removed() -> None:

@@ -91,7 +91,7 @@ def test_create_list_change_delete(kind: Kind[Any]) -> None:
     key = kind.key(example.spec)
     versions = [(None, example.spec), (example.spec, example.other_spec), (example.other_spec, None)]
     for (before, after), (old, new) in zip(life_of(kind).values(), versions, strict=True):
-        assert new == specs(kind, after).get(key)
+        assert specs(kind, after).get(key) == new
         assert [
             (change.kind, change.key, change.before, change.after) for change in changes(before, after)
         ] == [(kind, key, old, new)]
@@ -100,7 +100,7 @@ def test_create_list_change_delete(kind: Kind[Any]) -> None:
             assert after.index == row.index
             assert row.at_ms == 1_000
             assert row.actor == "alice"
-            assert Accepted(after.index + 1, changed=False) == attempt(after, put(kind, new)).result
+            assert attempt(after, put(kind, new)).result == Accepted(after.index + 1, changed=False)
 
 
 @for_all_kinds
@@ -146,7 +146,7 @@ def test_snapshot_backup_and_restore(kind: Kind[Any]) -> None:
         assert len(kind.rows(restored)) == 0
         return
     assert specs(kind, state) == specs(kind, restored)
-    assert {restored.index} == {row.index for row in kind.rows(restored).values()}
+    assert {row.index for row in kind.rows(restored).values()} == {restored.index}
 
 
 @for_all_kinds
@@ -156,8 +156,8 @@ def test_comparison_of_backups(kind: Kind[Any]) -> None:
         summaries = [snapshot.summarize(snapshot.dump(state)).state for state in states]
         differences = compare(*summaries, *map(snapshot.dump, states))
         [own] = [difference for difference in differences if difference.kind == kind.name]
-        assert word == own.change
-        assert name == own.name
+        assert own.change == word
+        assert own.name == name
         assert own.before != own.after
 
 
@@ -182,10 +182,10 @@ def test_seed_and_plan(name: str) -> None:
     kind = KINDS[name]
     example = EXAMPLES[name]
     state = run(State(format=FORMAT), Seed(MEMBERS, (ZONE,), objects=(kind.put(example.spec),)))
-    assert [example.spec] == list(specs(kind, state).values())
+    assert list(specs(kind, state).values()) == [example.spec]
     desired = DesiredState((ZONE,), objects=(kind.put(example.other_spec),))
     state = carry_out(state, make_plan(state, desired))
-    assert [example.other_spec] == list(specs(kind, state).values())
+    assert list(specs(kind, state).values()) == [example.other_spec]
     assert make_plan(state, desired).differences == ()
     assert [difference.change for difference in make_plan(state, DesiredState((ZONE,))).differences] == ["left"]
     assert specs(kind, carry_out(state, make_plan(state, DesiredState((ZONE,)), prune=True))) == {}
@@ -210,7 +210,7 @@ def test_refusal_without_the_scope(kind: Kind[Any]) -> None:
 def test_clients_of_other_zones(kind: Kind[Any]) -> None:
     _, state = life_of(kind)["create"]
     view = update_view(ZoneView(readable=frozenset({ZONE.zone})), state)
-    assert EXAMPLES[kind.name].is_hidden == (not kind.rows(view))
+    assert (not kind.rows(view)) == EXAMPLES[kind.name].is_hidden
     assert msgspec.msgpack.encode(EXAMPLES[kind.name].spec) not in msgspec.msgpack.encode(dict(kind.rows(view)))
 
 

@@ -45,9 +45,9 @@ def test_expiry_deletes_records(cluster: MemoryCluster) -> None:
     cluster.do(put_with_lease(30))
     serial = cluster.state.zones[ZONE].serial
     applied = cluster.do(expiry_of(cluster, KEY))
-    assert Accepted(3, True) == applied.result
+    assert applied.result == Accepted(3, True)
     assert cluster.addresses(A, HOST) == ()
-    assert serial + 1 == cluster.state.zones[ZONE].serial
+    assert cluster.state.zones[ZONE].serial == serial + 1
     assert cluster.state.zones[ZONE].history[-1].expired == (KEY,)
     assert [event.kind for event in applied.changed.events] == ["lease.expired", "zone.changed"]
     assert applied.changed.leases == (KEY,)
@@ -62,11 +62,11 @@ def test_renewal_cancels_expiry(cluster: MemoryCluster) -> None:
     zone = cluster.state.zones[ZONE]
     events = cluster.state.events_next
     renewed = cluster.do(put_with_lease(30))
-    assert Accepted(3, True, zone.serial) == renewed.result
-    assert Lease(30, 3, 2) == cluster.state.leases[KEY]
-    assert zone == cluster.state.zones[ZONE]
-    assert events == cluster.state.events_next
-    assert Accepted(4, False) == cluster.do(late).result
+    assert renewed.result == Accepted(3, True, zone.serial)
+    assert cluster.state.leases[KEY] == Lease(30, 3, 2)
+    assert cluster.state.zones[ZONE] == zone
+    assert cluster.state.events_next == events
+    assert cluster.do(late).result == Accepted(4, False)
     assert cluster.addresses(A, HOST) == (b"\xc0\x00\x02\x07",)
 
 
@@ -85,7 +85,7 @@ def test_ttl_is_at_most_half_the_lease(cluster: MemoryCluster) -> None:
         cluster.do(put_with_lease(lease_s))
         rrset_ = cluster.state.zones[ZONE].get(HOST, A)
         assert rrset_ is not None
-        assert ttl == rrset_.ttl
+        assert rrset_.ttl == ttl
 
 
 @pytest.mark.parametrize(
@@ -103,7 +103,7 @@ def test_ttl_is_at_most_half_the_lease(cluster: MemoryCluster) -> None:
 def test_put_without_lease_ends_lease(cluster: MemoryCluster, change: PutRRset, is_kept: bool) -> None:
     cluster.do(put_with_lease(30))
     assert isinstance(cluster.do(ChangeZone(ZONE, (change,))).result, Accepted)
-    assert is_kept == (KEY in cluster.state.leases)
+    assert (KEY in cluster.state.leases) == is_kept
 
 
 def test_leases_of_single_records(cluster: MemoryCluster) -> None:
@@ -113,10 +113,10 @@ def test_leases_of_single_records(cluster: MemoryCluster) -> None:
         ZONE, (AddRdatas(rrset("host", "A", "192.0.2.8")),), leases=(LeaseRequest(keys[1], 40),)
     )
     cluster.do(addition)
-    assert keys == sorted(cluster.state.leases)
+    assert sorted(cluster.state.leases) == keys
     cluster.do(expiry_of(cluster, keys[0]))
-    assert (keys[1].rdata,) == cluster.addresses(A, HOST)
-    assert [keys[1]] == sorted(cluster.state.leases)
+    assert cluster.addresses(A, HOST) == (keys[1].rdata,)
+    assert sorted(cluster.state.leases) == [keys[1]]
     cluster.do(expiry_of(cluster, keys[1]))
     assert cluster.addresses(A, HOST) == ()
 
@@ -136,7 +136,7 @@ def test_keep_leases(cluster: MemoryCluster) -> None:
     rrset_ = rrset("host", "A", "192.0.2.7", "192.0.2.8")
     cluster.do(ChangeZone(ZONE, (PutRRset(rrset_),), leases=tuple(LeaseRequest(key, 30) for key in keys)))
     cluster.do(ChangeZone(ZONE, (PutRRset(rrset("host", "A", "192.0.2.8")),), keep_leases=True))
-    assert [keys[1]] == sorted(cluster.state.leases)
+    assert sorted(cluster.state.leases) == [keys[1]]
 
 
 def test_lease_of_subtree(cluster: MemoryCluster) -> None:
@@ -167,7 +167,7 @@ def test_a_large_directory_expires_in_parts(cluster: MemoryCluster, monkeypatch:
     for left in (3, 0):
         cluster.do(expiry_of(cluster, top))
         below = [name for name in cluster.state.zones[ZONE].nodes if name.endswith(HOST) and name != HOST]
-        assert left == len(cluster.addresses(A, HOST)) + len(below)
+        assert len(cluster.addresses(A, HOST)) + len(below) == left
     assert len(cluster.state.leases) == 0
 
 
@@ -193,7 +193,7 @@ def test_directory_lists_its_rrsets(cluster: MemoryCluster) -> None:
     assert listed(inner) == {(inner, TXT)}
     assert zone_usage(cluster.state, ZONE)["leases"] == 5
     cluster.do(lease_subtree(0))
-    assert set() == listed()
+    assert listed() == set()
 
 
 def test_rrsets_of_a_directory_count_as_leases(cluster: MemoryCluster) -> None:
@@ -229,7 +229,7 @@ def test_directory_prerequisites(cluster: MemoryCluster) -> None:
     absent = Prerequisite("directory-absent", HOST)
     assert isinstance(cluster.do(lease_subtree(30, HOST, exists)).result, Refused)
     assert isinstance(cluster.do(lease_subtree(0, HOST, absent)).result, Accepted)
-    assert Lease(0, 3, 3) == cluster.state.leases[LeaseKey(ZONE, HOST)]
+    assert cluster.state.leases[LeaseKey(ZONE, HOST)] == Lease(0, 3, 3)
     assert isinstance(cluster.do(lease_subtree(0, HOST, absent)).result, Refused)
     assert isinstance(cluster.do(lease_subtree(30, HOST, exists)).result, Accepted)
     assert isinstance(cluster.do(lease_subtree(None, HOST)).result, Accepted)
@@ -240,7 +240,7 @@ def test_directory_prerequisites(cluster: MemoryCluster) -> None:
 
 def test_directory_without_lease_never_expires(cluster: MemoryCluster) -> None:
     cluster.do(lease_subtree(0))
-    assert Accepted(3, False) == cluster.do(expiry_of(cluster, LeaseKey(ZONE, HOST))).result
+    assert cluster.do(expiry_of(cluster, LeaseKey(ZONE, HOST))).result == Accepted(3, False)
 
 
 @pytest.mark.parametrize(
@@ -267,8 +267,8 @@ def test_invalid_leases(cluster: MemoryCluster, command: ChangeZone, code: str, 
     assert isinstance(refused, Refused)
     assert refused.code == code
     assert fragment in refused.detail
-    assert before.zones == cluster.state.zones
-    assert before.leases == cluster.state.leases
+    assert cluster.state.zones == before.zones
+    assert cluster.state.leases == before.leases
 
 
 def test_lease_of_a_directory_names_no_record(cluster: MemoryCluster) -> None:
@@ -305,7 +305,7 @@ def test_deleted_zone_ends_leases(cluster: MemoryCluster) -> None:
     settings = zone_settings(cluster.state.zones[ZONE])
     cluster.do(ChangeZone(other, (), create=settings, leases=(LeaseRequest(key, 30),)))
     assert key in cluster.state.leases
-    assert (key,) == cluster.do(DeleteZone(other)).changed.leases
+    assert cluster.do(DeleteZone(other)).changed.leases == (key,)
     assert len(cluster.state.leases) == 0
 
 
@@ -315,7 +315,7 @@ def test_leases_in_snapshot_and_digest(cluster: MemoryCluster) -> None:
     restored = snapshot.load(snapshot.dump(cluster.state))
     assert cluster.state.leases == restored.leases
     cluster.do(put_with_lease(30))
-    assert before != snapshot.digest(cluster.state)
+    assert snapshot.digest(cluster.state) != before
 
 
 def test_invalid_names_are_refused(cluster: MemoryCluster) -> None:

@@ -85,7 +85,7 @@ def test_verdict_changes_with_smaller_majority() -> None:
     assert verdict(with_members(state, *membership("n1", "n2", "n3", "n4"))) == "undecided"
     after = with_members(state, *membership("n1", "n2", "n3"))
     assert verdict(after) == "down"
-    assert (ADDRESSES[1],) == after.services[WWW].published
+    assert after.services[WWW].published == (ADDRESSES[1],)
 
 
 def test_removed_member_loses_votes() -> None:
@@ -121,7 +121,7 @@ def test_membership_change_has_events() -> None:
 
 def test_invalid_note_is_ignored() -> None:
     """The membership changed already, and the state must follow."""
-    assert MemberNote() == decode_note(b"\xc1")
+    assert decode_note(b"\xc1") == MemberNote()
     assert len(with_members(with_votes(), *membership("n1", "n2", "n3"), note=b"\xff").members) == 3
 
 
@@ -135,5 +135,5 @@ def test_same_membership_changes_nothing() -> None:
 def test_learners_in_snapshot_and_digest() -> None:
     state = with_votes()
     with_learner = with_members(state, *membership("n1", "n2", "n3", "n4", "n5", n6="replica"))
-    assert with_learner == load(dump(with_learner))
+    assert load(dump(with_learner)) == with_learner
     assert digest(state) != digest(with_learner)

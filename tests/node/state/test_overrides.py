@@ -71,7 +71,7 @@ def test_last_endpoint_cannot_be_drained() -> None:
     refused = cluster.do_refused(SetOverrides(endpoint_keys(THREE), "down"))
     assert "would leave www.example.org without a healthy endpoint" in refused.detail
     assert "--allow-empty" in refused.hint
-    assert before == cluster.state.services
+    assert cluster.state.services == before
     cluster.do(SetOverrides(endpoint_keys(THREE), "drain"), allow_empty=True)
     assert cluster.published == ()
 
@@ -115,7 +115,7 @@ def test_many_services_follow_the_schedule_in_parts(monkeypatch: pytest.MonkeyPa
         cluster.do(SetOverrides((EndpointKey(fqdn, ONE),), "drain", until_ms=2_000_000))
     for left in (1, 0):
         cluster.do(ApplySchedule(2_000_000))
-        assert left == len(overrides.due_publishers(cluster.state, 2_000_000))
+        assert len(overrides.due_publishers(cluster.state, 2_000_000)) == left
 
 
 def test_maintenance_keeps_published_addresses() -> None:

@@ -185,7 +185,7 @@ def test_prune() -> None:
     plan = make_plan(state, FILE, prune=True)
     pruned = apply_all(state, BatchCommand(plan.steps))
     assert lines(pruned, FILE) == []
-    assert set(SEEDED.zones) == set(pruned.zones)
+    assert set(pruned.zones) == set(SEEDED.zones)
 
 
 def test_records_replace_a_service() -> None:

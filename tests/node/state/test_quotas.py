@@ -127,9 +127,9 @@ def test_comments_and_empty_names_count(cluster: MemoryCluster) -> None:
     before = used(cluster, "bytes")
     name = from_text("a." * 50 + "b", ZONE)
     accept(cluster, ChangeZone(ZONE, (PutRRset(RRset(name, TXT, 5, (b"\x01a",), "x" * 200)),)))
-    assert before + len(name) + 12 + 200 + 51 * NAME_BYTES == used(cluster, "bytes")
+    assert used(cluster, "bytes") == before + len(name) + 12 + 200 + 51 * NAME_BYTES
     accept(cluster, ChangeZone(ZONE, (DeleteRRset(name, TXT),)))
-    assert before == used(cluster, "bytes")
+    assert used(cluster, "bytes") == before
 
 
 def test_usage_and_quotas_survive_snapshots_and_backups(cluster: MemoryCluster) -> None:

@@ -64,10 +64,10 @@ def test_restored_state(history: list[Command], size: int) -> None:
     for command in history:
         before.do(command)
     after = restore(before.state, size).state
-    assert set(before.state.zones) == set(after.zones)
+    assert set(after.zones) == set(before.state.zones)
     for name, zone in before.state.zones.items():
         assert contents(zone) == contents(after.zones[name])
-        assert (zone.serial + STEP) == after.zones[name].serial
+        assert after.zones[name].serial == zone.serial + STEP
         assert zone.rrset_count == after.zones[name].rrset_count
     assert list(TARGET.changes(before.state, after)) == []
     for fqdn, service_ in before.state.services.items():
@@ -165,7 +165,7 @@ def test_restore_needs_empty_cluster() -> None:
         result = cluster.do(command).result
         assert isinstance(result, Refused)
         assert reason in result.detail
-        assert before == snapshot.digest(cluster.state)
+        assert snapshot.digest(cluster.state) == before
 
 
 def encode(kind: str, value: object) -> bytes:
@@ -202,7 +202,7 @@ def test_invalid_pieces_are_refused(bad: bytes, reason: str) -> None:
     refused = cluster.do(RestorePieces("f11e", 2, (bad,))).result
     assert isinstance(refused, Refused)
     assert reason in refused.detail
-    assert before == snapshot.digest(cluster.state)
+    assert snapshot.digest(cluster.state) == before
 
 
 @pytest.mark.parametrize("times", [{"time_s": 0}, {"time_s": -1}, {"time_s": 2**32}, {"ahead_s": 2**32}])
@@ -292,7 +292,7 @@ def test_changes_after_restore_are_pushed() -> None:
     for node in ("a", "b"):
         cluster.do(CastVotes(node, (HealthVote(WWW, "192.0.2.2", False),)))
     assert cluster.state.index == latest_change_index(cluster.state, target)
-    assert plan == cluster.state.deliveries["t1"].fence_base
+    assert cluster.state.deliveries["t1"].fence_base == plan
 
 
 def test_restored_leases_start_again() -> None:
@@ -303,7 +303,7 @@ def test_restored_leases_start_again() -> None:
     after = restore(before.state).state
     assert {each: lease.ttl_s for each, lease in after.leases.items()} == {key: 300}
     assert all(0 < lease.index <= after.index for lease in after.leases.values())
-    assert ((key.name, change.rrset.type),) == after.leases[key].rrsets
+    assert after.leases[key].rrsets == ((key.name, change.rrset.type),)
 
 
 def test_unknown_nodes_in_probe_from_are_removed() -> None:
@@ -417,7 +417,7 @@ def test_all_fields_of_state_are_handled() -> None:
 def test_defaults_of_services_are_restored() -> None:
     before = seeded()
     before.do(SetServiceDefaults(ServiceDefaults(ttl=30, fall=5)))
-    assert ServiceDefaults(ttl=30, fall=5) == restore(before.state).state.service_defaults
+    assert restore(before.state).state.service_defaults == ServiceDefaults(ttl=30, fall=5)
 
 
 def test_serial_policies_are_restored() -> None:

@@ -52,7 +52,7 @@ def test_deep_entry_is_refused_whatever_the_stack_allows(depth: int, cluster: Me
     entry = Entry(ClearVotes("ns1"), 0)
     format_byte = encode(entry)[:1]
     body = encode(entry)[1:]
-    assert entry == decode(format_byte + with_unknown_field(body, stable_msgpack.DEPTH_MAX))
+    assert decode(format_byte + with_unknown_field(body, stable_msgpack.DEPTH_MAX)) == entry
     with pytest.raises(BadCommand, match="more than 64 levels"):
         decode(format_byte + with_unknown_field(body, depth))
     spec = with_unknown_field(TOKEN.put(ApiToken("ci", bytes(32), ("admin",))).spec, depth)

@@ -49,13 +49,13 @@ def test_majority_withdraws_and_publishes(cluster: MemoryCluster) -> None:
     applied = cluster.do(cast("ns3", "192.0.2.1", up=True))
     assert cluster.addresses() == (IP1, IP2, IP3)
     kinds = ["vote.cast", "verdict.changed", "service.records_changed", "zone.changed"]
-    assert kinds == [event.kind for event in applied.changed.events]
+    assert [event.kind for event in applied.changed.events] == kinds
 
 
 def test_same_vote_changes_nothing(cluster: MemoryCluster) -> None:
     cluster.do(cast("ns1", "192.0.2.1", up=False))
     before = cluster.state
-    assert Accepted(3, False) == cluster.do(cast("ns1", "192.0.2.1", up=False)).result
+    assert cluster.do(cast("ns1", "192.0.2.1", up=False)).result == Accepted(3, False)
     assert before.services is cluster.state.services
 
 
@@ -76,7 +76,7 @@ def test_vote_of_old_epoch_is_refused(cluster: MemoryCluster) -> None:
 
 
 def test_clear_votes_without_votes(cluster: MemoryCluster) -> None:
-    assert Accepted(2, False) == cluster.do(ClearVotes("ns2")).result
+    assert cluster.do(ClearVotes("ns2")).result == Accepted(2, False)
 
 
 def test_fail_open_begins_when_no_endpoint_is_up(cluster: MemoryCluster) -> None:
@@ -102,7 +102,7 @@ def test_no_fail_open_with_half_down(cluster: MemoryCluster) -> None:
 
 def test_non_member_cannot_vote(cluster: MemoryCluster) -> None:
     assert isinstance(cluster.do(cast("ns9", "192.0.2.1", up=False)).result, Refused)
-    assert Accepted(3, False) == cluster.do(cast("ns1", "192.0.2.77", up=False)).result
+    assert cluster.do(cast("ns1", "192.0.2.77", up=False)).result == Accepted(3, False)
 
 
 def test_only_probe_from_nodes_vote(cluster: MemoryCluster) -> None:
@@ -128,7 +128,7 @@ def test_active_standby(cluster: MemoryCluster) -> None:
 
 def test_ipv6_endpoints_have_aaaa_records(cluster: MemoryCluster) -> None:
     cluster.do(PutService(service("192.0.2.1", "2001:db8::1")))
-    assert (bytes.fromhex("20010db8000000000000000000000001"),) == cluster.addresses(AAAA)
+    assert cluster.addresses(AAAA) == (bytes.fromhex("20010db8000000000000000000000001"),)
     cluster.do(DeleteEndpoint(WWW, "2001:db8::1"))
     assert cluster.addresses(AAAA) == ()
     assert cluster.addresses(A) == (IP1,)
@@ -138,7 +138,7 @@ def test_new_endpoint_keeps_votes_of_others(cluster: MemoryCluster) -> None:
     cluster.do(cast("ns1", "192.0.2.1", up=False))
     cluster.do(cast("ns2", "192.0.2.1", up=False))
     cluster.do(PutEndpoint(WWW, Endpoint("192.0.2.4")))
-    assert (IP2, IP3, bytes((192, 0, 2, 4))) == cluster.addresses()
+    assert cluster.addresses() == (IP2, IP3, bytes((192, 0, 2, 4)))
 
 
 def test_deleted_service_removes_records(cluster: MemoryCluster) -> None:
@@ -162,8 +162,8 @@ def test_seed_is_atomic(new_cluster: type[MemoryCluster]) -> None:
     assert not cluster.state.seeded
     assert not cluster.state.zones
     cluster.do(Seed((Member("ns1"),)))
-    assert Accepted(3, False) == cluster.do(Seed((Member("ns2"),))).result
-    assert (Member("ns1"),) == cluster.state.members
+    assert cluster.do(Seed((Member("ns2"),))).result == Accepted(3, False)
+    assert cluster.state.members == (Member("ns1"),)
 
 
 def test_node_removed_from_probe_from_loses_votes(cluster: MemoryCluster) -> None:
@@ -236,4 +236,4 @@ def test_invalid_names_are_refused(cluster: MemoryCluster, bad: bytes) -> None:
         result = cluster.do(command).result
         assert isinstance(result, Refused)
         assert result.code == "invalid"
-        assert msgspec.structs.replace(before, index=before.index + 1) == cluster.state
+        assert cluster.state == msgspec.structs.replace(before, index=before.index + 1)

@@ -46,7 +46,7 @@ def bring(cluster: MemoryCluster, changes: tuple[Change, ...], serial: int, *, i
 def _signed() -> MemoryCluster:
     cluster = MemoryCluster()
     created = cluster.do(PutZone(ZONE, SETTINGS, (*version(70), HOST_A, MAIL)))
-    assert Accepted(1, True, 70) == created.result
+    assert created.result == Accepted(1, True, 70)
     return cluster
 
 
@@ -76,13 +76,13 @@ def test_a_signed_zone_takes_no_single_change(signed: MemoryCluster, command: Co
         "example.org. is signed elsewhere, and a change here would make its signatures invalid" in result.detail
     )
     assert "qdns zone import example.org." in result.hint
-    assert before == signed.state.zones
+    assert signed.state.zones == before
 
 
 def test_what_changes_nothing_in_a_signed_zone_is_accepted(signed: MemoryCluster) -> None:
     """A program that repeats itself or cleans up what is not there gets no error."""
     nothing = ChangeZone(ZONE, (PutRRset(HOST_A), DeleteRRset(from_text("gone.example.org"), ANY)))
-    assert Accepted(2, False, 70) == signed.do(nothing).result
+    assert signed.do(nothing).result == Accepted(2, False, 70)
 
 
 @pytest.mark.parametrize("is_large", [False, True])

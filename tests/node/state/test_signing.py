@@ -457,7 +457,7 @@ def test_a_signed_zone_delegates_the_other_zones_of_the_cluster(is_signed_first:
     cluster = signed() if is_signed_first else SigningCluster()
     child = from_text("sub", ZONE)
     cluster.do(PutZone(child, ZoneSettings((from_text("ns9.example.org"),), from_text("h.example.org"))))
-    assert is_signed_first == (cluster.zone.get(child, NS) is not None)
+    assert (cluster.zone.get(child, NS) is not None) == is_signed_first
     if not is_signed_first:
         cluster.do(SignZone(ZONE, KEY, TIME_S))
     assert cluster.zone.get(child, NS).rdatas == (from_text("ns9.example.org"),)  # type: ignore[union-attr]
@@ -528,8 +528,8 @@ def test_only_the_cluster_s_ns_records_go_with_a_deleted_zone(is_own: bool) -> N
     grandchild = from_text("a.sub", ZONE)
     cluster.do(PutZone(grandchild, SETTINGS))
     cluster.do(DeleteZone(child))
-    assert is_own == (cluster.zone.get(child, NS) is None)
-    assert is_own == (cluster.zone.get(grandchild, NS) is not None), "else its names would be denied"
+    assert (cluster.zone.get(child, NS) is None) == is_own
+    assert (cluster.zone.get(grandchild, NS) is not None) == is_own, "else its names would be denied"
     cluster.do(ChangeZone(ZONE, (PutRRset(rrset("www.sub", "A", "192.0.2.1")),)))
     assert findings(cluster.zone) == []
 
@@ -751,4 +751,4 @@ def test_ds_needs_a_delegation() -> None:
         ((PutRRset(msgspec.structs.replace(servers, disabled=True)),), False),
         ((DeleteRRset(ds.name, ANY),), True),
     ):
-        assert is_accepted == isinstance(cluster.do(ChangeZone(ZONE, changes)).result, Accepted), changes
+        assert isinstance(cluster.do(ChangeZone(ZONE, changes)).result, Accepted) == is_accepted, changes

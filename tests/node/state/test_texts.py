@@ -140,7 +140,7 @@ def test_the_state_has_only_words_that_came_with_a_command(steps: list[Step]) ->
         newest = state.audit.entries.get(state.audit.next - 1)
         stored.update(re.findall(r"[a-z]{2,} [a-z]{2,}", repr((rows, newest))))
     assert {"forced down"} <= stored
-    assert set() == {pair for pair in stored if pair.encode() not in given}
+    assert {pair for pair in stored if pair.encode() not in given} == set()
 
 
 @pytest.mark.parametrize("kind", [*TEXTS, "label.polished", "odd", "change.undone"])

@@ -144,10 +144,10 @@ def test_last_admin_token_cannot_be_removed(
     """Unless no other token exists, so that loopback has access."""
     before = state_with(**tokens)
     after, result = apply_command(before, command)
-    assert is_accepted == isinstance(result, Accepted)
+    assert isinstance(result, Accepted) == is_accepted
     if isinstance(result, Refused):
         assert result.code == "conflict"
-        assert before.tokens == after.tokens
+        assert after.tokens == before.tokens
         assert "qdns token create" in result.hint
     _, other = apply_command(before, msgspec.structs.replace(command, force=True))
     assert isinstance(other, Accepted)
@@ -178,7 +178,7 @@ def test_day_of_last_use() -> None:
     state, result = apply_command(state, RecordTokenUses(20_000, ("gone", "ci")))
     assert isinstance(result, Accepted)
     assert result.changed
-    assert msgspec.structs.replace(before, used_day=20_000) == state.tokens["ci"]
+    assert state.tokens["ci"] == msgspec.structs.replace(before, used_day=20_000)
     for day in (19_999, 20_000):
         later, result = apply_command(state, RecordTokenUses(day, ("ci",)))
         assert (isinstance(result, Accepted) and result.changed) is False

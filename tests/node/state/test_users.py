@@ -115,7 +115,7 @@ def test_number_of_sessions_and_tokens(state: State) -> None:
     )
     for number in range(SESSIONS_MAX + 1):
         state = run(state, AddUserToken("alice", token(f"s{number}")), at_ms=9)
-    assert ["ci", *(f"s{number}" for number in range(1, SESSIONS_MAX + 1))] == names(state)
+    assert names(state) == ["ci", *(f"s{number}" for number in range(1, SESSIONS_MAX + 1))]
     for number in range(1, USER_TOKENS_MAX):
         state = run(state, AddUserToken("alice", token(f"t{number}", "read")))
     assert refusal(state, AddUserToken("alice", token("more", "read"))) == "conflict"

@@ -375,7 +375,7 @@ def test_endpoint_that_joins_a_drained_site_is_drained(sites: tuple[str, ...]) -
     cluster.do(PutEndpoint(WWW, *endpoints(FOUR, site="nyc")))
     cluster.cast(THREE, True)
     cluster.cast(FOUR, True)
-    assert ((TWO, FOUR) if sites else (TWO, THREE, FOUR)) == cluster.published
+    assert cluster.published == ((TWO, FOUR) if sites else (TWO, THREE, FOUR))
     cluster.do(ApplySchedule(cluster.now_ms + 1_000))
     cluster.cast(ONE, True)
     cluster.cast(THREE, True)

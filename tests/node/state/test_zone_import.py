@@ -57,9 +57,9 @@ def test_import_is_visible_after_commit(cluster: MemoryCluster) -> None:
     assert zone is cluster.state.zones[ZONE]
     applied = cluster.do(CommitImport(ZONE, "i", 4))
     after = cluster.state.zones[ZONE]
-    assert Accepted(cluster.state.index, True, zone.serial + 1) == applied.result
-    assert zone.serial + 1 == after.serial
-    assert before.rrset_count + 15 == after.rrset_count
+    assert applied.result == Accepted(cluster.state.index, True, zone.serial + 1)
+    assert after.serial == zone.serial + 1
+    assert after.rrset_count == before.rrset_count + 15
     assert after.serial == after.history[0].serial_from
     assert after.serial == after.history[0].serial_to
     assert applied.changed.zones == (ZONE,)
@@ -113,7 +113,7 @@ def test_verdict_during_import_is_kept(cluster: MemoryCluster) -> None:
     published = cluster.addresses()
     assert len(published) == 2
     assert isinstance(cluster.do(CommitImport(ZONE, "i", 1)).result, Accepted)
-    assert published == cluster.addresses()
+    assert cluster.addresses() == published
     assert cluster.addresses(A, from_text("a.example.org"))
 
 
@@ -154,7 +154,7 @@ def test_import_creates_zone(cluster: MemoryCluster) -> None:
     first = stage(0, rrset("a.example.net.", "A", "192.0.2.1"), zone=OTHER, create=SETTINGS)
     cluster.do(first)
     assert OTHER not in cluster.state.zones
-    assert Accepted(3, True, 2026) == cluster.do(CommitImport(OTHER, "i", 1, serial=2026)).result
+    assert cluster.do(CommitImport(OTHER, "i", 1, serial=2026)).result == Accepted(3, True, 2026)
     assert cluster.state.zones[OTHER].serial == 2026
     assert cluster.state.zones[OTHER].rrset_count == 3
     assert zone_settings(cluster.state.zones[OTHER]) == SETTINGS
@@ -181,7 +181,7 @@ def test_import_ends_leases_of_deleted_records(cluster: MemoryCluster) -> None:
     key = LeaseKey(ZONE, host.name, A)
     cluster.do(ChangeZone(ZONE, (PutRRset(host),), leases=(LeaseRequest(key, 30),)))
     cluster.do(stage(0, DeleteRRset(host.name, A)))
-    assert (key,) == cluster.do(CommitImport(ZONE, "i", 1)).changed.leases
+    assert cluster.do(CommitImport(ZONE, "i", 1)).changed.leases == (key,)
     assert len(cluster.state.leases) == 0
 
 
@@ -192,7 +192,7 @@ def test_import_changes_the_list_of_a_leased_directory(cluster: MemoryCluster) -
     cluster.do(ChangeZone(ZONE, (PutRRset(old),), leases=(LeaseRequest(key, 30),)))
     cluster.do(stage(0, DeleteRRset(old.name, A), PutRRset(new)))
     cluster.do(CommitImport(ZONE, "i", 1))
-    assert ((new.name, A),) == cluster.state.leases[key].rrsets
+    assert cluster.state.leases[key].rrsets == ((new.name, A),)
 
 
 def test_number_of_imports_is_limited(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -211,9 +211,8 @@ def test_import_survives_snapshot(cluster: MemoryCluster) -> None:
     cluster.do(stage(0, rrset("a", "A", "192.0.2.1")))
     restored = snapshot.load(snapshot.dump(cluster.state))
     assert snapshot.digest(cluster.state) == snapshot.digest(restored)
-    assert (
-        msgspec.structs.replace(restored, zones=cluster.state.zones, imports=cluster.state.imports)
-        == cluster.state
+    assert cluster.state == msgspec.structs.replace(
+        restored, zones=cluster.state.zones, imports=cluster.state.imports
     )
     replica = MemoryCluster()
     replica.state = restored
@@ -242,7 +241,7 @@ def test_serial_policies(policy: str, serial: int | None, expected: int) -> None
     assert before == 1
     assert cluster.state.zones[ZONE].serial == expected
     again = cluster.do(ChangeZone(ZONE, (PutRRset(rrset("c", "A", "192.0.2.1")),)), at_ms=1_700_000_000_000)
-    assert Accepted(3, True, expected + 1) == again.result
+    assert again.result == Accepted(3, True, expected + 1)
 
 
 def test_serial_policy_is_kept() -> None:

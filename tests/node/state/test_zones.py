@@ -31,8 +31,8 @@ def put(*rrsets: object) -> ChangeZone:
 def test_change_increments_serial(cluster: MemoryCluster) -> None:
     before = cluster.state.zones[ZONE].serial
     applied = cluster.do(put(rrset("mail", "A", "192.0.2.25")))
-    assert Accepted(2, True, before + 1) == applied.result
-    assert before + 1 == cluster.state.zones[ZONE].serial
+    assert applied.result == Accepted(2, True, before + 1)
+    assert cluster.state.zones[ZONE].serial == before + 1
     soa = cluster.state.zones[ZONE].get(ZONE, SOA)
     assert soa is not None
     assert (before + 1).to_bytes(4, "big") == soa.rdatas[0][-20:-16]
@@ -42,9 +42,9 @@ def test_same_records_change_nothing(cluster: MemoryCluster) -> None:
     cluster.do(put(rrset("mail", "A", "192.0.2.25")))
     before = cluster.state
     applied = cluster.do(put(rrset("mail", "A", "192.0.2.25")))
-    assert Accepted(3, False, before.zones[ZONE].serial) == applied.result
+    assert applied.result == Accepted(3, False, before.zones[ZONE].serial)
     assert before.zones[ZONE] is cluster.state.zones[ZONE]
-    assert before.events_next == cluster.state.events_next
+    assert cluster.state.events_next == before.events_next
 
 
 TWO_CONFLICTS = (
@@ -100,7 +100,7 @@ def test_refused_commands(cluster: MemoryCluster, command: object, code: str, fr
     before = cluster.state
     result = cluster.do(command).result  # type: ignore[arg-type]
     assert isinstance(result, Refused)
-    assert code == result.code
+    assert result.code == code
     assert fragment in result.detail
     assert before.zones is cluster.state.zones
     assert before.events is cluster.state.events
@@ -137,7 +137,7 @@ def test_names_in_rdata_ignore_case(cluster: MemoryCluster) -> None:
     assert cluster.state.zones[ZONE].get(ZONE, MX) is None
     cluster.do(put(written))
     cluster.do(put(other))
-    assert other == cluster.state.zones[ZONE].get(ZONE, MX)
+    assert cluster.state.zones[ZONE].get(ZONE, MX) == other
 
 
 def test_delete_at_apex_keeps_soa_and_ns(cluster: MemoryCluster) -> None:
@@ -177,7 +177,7 @@ def test_prerequisites(cluster: MemoryCluster, prerequisite: Prerequisite, met: 
     """RFC 2136 section 2.4."""
     change = PutRRset(rrset("new", "A", "192.0.2.7"))
     result = cluster.do(ChangeZone(ZONE, (change,), (prerequisite,))).result
-    assert met == isinstance(result, Accepted)
+    assert isinstance(result, Accepted) == met
     if isinstance(result, Refused):
         assert result.code == "precondition"
 
@@ -195,7 +195,7 @@ def test_first_record_creates_zone(cluster: MemoryCluster) -> None:
     zone = from_text("example.com")
     record = make_rrset(from_text("foo.example.com"), A, 5, [b"\x7b\x7b\x7b\x7b"])
     assert isinstance(cluster.do(ChangeZone(zone, (PutRRset(record),), create=SETTINGS)).result, Accepted)
-    assert record == cluster.state.zones[zone].get(record.name, A)
+    assert cluster.state.zones[zone].get(record.name, A) == record
     bad = make_rrset(from_text("foo.example.info"), A, 5, [b""])
     cluster.do(ChangeZone(from_text("example.info"), (PutRRset(bad),), create=SETTINGS))
     assert from_text("example.info") not in cluster.state.zones
@@ -207,7 +207,7 @@ def test_changed_settings_change_soa_and_ns(cluster: MemoryCluster) -> None:
     cluster.do(PutZone(ZONE, settings))
     ns = cluster.state.zones[ZONE].get(ZONE, NS)
     assert ns is not None
-    assert (bytes(other),) == ns.rdatas
+    assert ns.rdatas == (bytes(other),)
     assert len(cluster.addresses()) == 3
 
 

@@ -104,7 +104,7 @@ def test_query_is_recorded(answerer: Answerer, name: str, type_: int, zone: str,
     before_s = time.time()
     answerer.ask(packet(Name(from_text(name).upper()), type_), bytes((192, 0, 2, 77)))
     (sample,) = answerer.samples()
-    assert Sample(sample.time_s, name, type_, rcode, zone, "", "192.0.2.0/24", "udp", 1) == sample
+    assert sample == Sample(sample.time_s, name, type_, rcode, zone, "", "192.0.2.0/24", "udp", 1)
     assert before_s - 0.001 <= sample.time_s <= time.time()
     assert take_counts(answerer.memory) == {(zone, rcode): 1}
     assert answerer.samples() == []
@@ -162,7 +162,7 @@ def test_dnstap_gets_every_nth_query_with_its_response(answerer: Answerer) -> No
     answerer.memory.words[WORD_DNSTAP_INTERVAL] = 3
     ring.words[0] = ring.words[1] = 2**64 - 60  # both the ring and its positions wrap around
     responses = [answerer.ask(WWW) for _ in range(7)]
-    assert [WWW + responses[0]] * 2 == [record[RECORD.size :] for record in ring.peek(10**6)[0]]
+    assert [record[RECORD.size :] for record in ring.peek(10**6)[0]] == [WWW + responses[0]] * 2
 
 
 def test_full_ring_drops_and_counts(answerer: Answerer) -> None:

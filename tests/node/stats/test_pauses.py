@@ -45,7 +45,7 @@ def test_pause_leaves_no_gap_and_no_peak(tmp_path: Path) -> None:
     for report in (during, after):
         assert report.error == ""
         assert [report.seconds[start_s] for start_s in MINUTES_S] == [60] * 4
-    assert {"NOERROR": dict.fromkeys(MINUTES_S, 1), "FORMERR": {question.now_s: 1}} == after.counts
+    assert after.counts == {"NOERROR": dict.fromkeys(MINUTES_S, 1), "FORMERR": {question.now_s: 1}}
 
 
 async def until(condition: Callable[[], object]) -> None:

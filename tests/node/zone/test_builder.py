@@ -40,8 +40,8 @@ def test_built_zone_equals_original(
     builder = ZoneBuilder(APEX, zone.serial, zone.digest, zone.history, former.nodes)
     for begin in range(0, len(rows), step):
         builder.add_rrsets(rows[begin : begin + step])
-    assert zone == builder.finish()
-    assert zone == from_parts(zone, former, step)
+    assert builder.finish() == zone
+    assert from_parts(zone, former, step) == zone
 
 
 def test_unchanged_nodes_are_shared() -> None:

@@ -83,9 +83,9 @@ def test_valid_zone_has_no_problems() -> None:
     ],
 )
 def test_problems(extra_line: str, expected: str | None) -> None:
-    assert ([] if expected is None else [expected]) == [
-        each for each in check(f"{GOOD}{extra_line}\n") if " y." not in each[:11]
-    ]
+    assert [each for each in check(f"{GOOD}{extra_line}\n") if " y." not in each[:11]] == (
+        [] if expected is None else [expected]
+    )
 
 
 @pytest.mark.parametrize(
@@ -146,4 +146,4 @@ def test_agrees_with_named_checkzone(extra_line: str, tmp_path: Path) -> None:
 )
 def test_name_that_hides_a_wildcard(extra_line: str, cause: str | None) -> None:
     warning = f"warning: www.wild.example.com.: {cause}, and the wildcard *.wild.example.com. does not answer"
-    assert ([warning] if cause else []) == [text[: len(warning)] for text in check(f"{GOOD}{extra_line}\n")]
+    assert [text[: len(warning)] for text in check(f"{GOOD}{extra_line}\n")] == ([warning] if cause else [])

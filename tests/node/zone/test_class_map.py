@@ -37,7 +37,7 @@ def test_longest_prefix_of_the_first_layer_wins_in_the_whole_scope(
         number, scope = find_class(make_stack(made), packed(bits))
         assert {classes[each] for each in classes if each.startswith(bits[:scope])} == {number}
         if len(layers) == 1 and scope:  # no shorter scope is true
-            assert {number} != {classes[each] for each in classes if each.startswith(bits[: scope - 1])}
+            assert {classes[each] for each in classes if each.startswith(bits[: scope - 1])} != {number}
 
 
 @pytest.mark.parametrize("other", [(10, 20), (15, 25)])

@@ -28,7 +28,7 @@ def test_text_and_wire_round_trip(labels: list[bytes]) -> None:
     """RFC 1035 section 5.1."""
     name = from_labels(labels)
     assert name == from_text(to_text(name))
-    assert name == from_wire(name)
+    assert from_wire(name) == name
     assert [label.lower() for label in labels] == list(iter_labels(name))
 
 

@@ -40,7 +40,7 @@ def test_changes_and_searches(names: set[Name], changes: list[tuple[set[Name], s
         names = names - removed | added
     assert in_order(names) == list(sequence)
     assert len(names) == len(sequence)
-    assert NameSequence(in_order(names)) == sequence
+    assert sequence == NameSequence(in_order(names))
     if not names:
         return
     rings = [

@@ -51,7 +51,7 @@ class TestBothTrees:
                 name for (name, type_), rrset in expected.items() if type_ == NSEC3 and not rrset.disabled
             ]
             assert sorted(owners, key=sort_key) == list(zone.nsec3_owners)
-            assert zone == from_parts(zone, former, 3)
+            assert from_parts(zone, former, 3) == zone
             differing = {name for name in (*former.nodes, *zone.nodes) if former.node(name) != zone.node(name)}
             assert differing <= set(differing_names(former.nodes, zone.nodes))
 
@@ -66,7 +66,7 @@ def test_results_do_not_depend_on_the_cache(monkeypatch: pytest.MonkeyPatch) -> 
 
     cached = change()
     monkeypatch.setattr("node.zone.name_tree._decode_block", _decode_block.__wrapped__)
-    assert cached == change()
+    assert change() == cached
 
 
 def test_an_imported_owner_keeps_its_log_index() -> None:

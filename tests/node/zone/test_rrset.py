@@ -72,9 +72,9 @@ def test_text_and_wire_round_trip(type_: str) -> None:
     """RFC 3597."""
     number = type_from_text(type_)
     rdata = rdata_from_text(number, TEXTS[type_], ORIGIN)
-    assert rdata == rdata_from_text(number, rdata_to_text(number, rdata), ORIGIN)
-    assert rdata == rdata_from_wire(number, rdata, 0, len(rdata))
-    assert type_ == type_to_text(number)
+    assert rdata_from_text(number, rdata_to_text(number, rdata), ORIGIN) == rdata
+    assert rdata_from_wire(number, rdata, 0, len(rdata)) == rdata
+    assert type_to_text(number) == type_
 
 
 WITH_NAMES = {
@@ -110,7 +110,7 @@ def test_names_in_rdata_ignore_case(type_: str) -> None:
     assert written != other
     assert other == lowercase_names(number, written) == lowercase_names(number, other)
     rrset = make_rrset(NAME, number, 5, [written, other])
-    assert (written,) == rrset.rdatas
+    assert rrset.rdatas == (written,)
     assert is_same(rrset, make_rrset(NAME, number, 5, [other]))
     assert not is_same(rrset, make_rrset(NAME, number, 6, [other]))
 
@@ -120,14 +120,14 @@ def test_names_in(type_: str) -> None:
     number = type_from_text(type_)
     text = WITH_NAMES[type_]
     names = [from_text(each) for each in re.findall(r"[\w.]+\.(?= |$)", text)]
-    assert names == names_in(number, rdata_from_text(number, text, ORIGIN))
+    assert names_in(number, rdata_from_text(number, text, ORIGIN)) == names
 
 
 @pytest.mark.parametrize("type_", sorted(TEXTS.keys() - WITH_NAMES.keys()))
 def test_types_without_names_are_case_sensitive(type_: str) -> None:
     number = type_from_text(type_)
     rdata = rdata_from_text(number, TEXTS[type_], ORIGIN)
-    assert rdata == lowercase_names(number, rdata)
+    assert lowercase_names(number, rdata) == rdata
     parsed = dns.rdata.from_wire(1, number, rdata, 0, len(rdata))
     assert [slot for slot in parsed.__slots__ if isinstance(getattr(parsed, slot), dns.name.Name)] == []
 
@@ -243,5 +243,5 @@ def test_long_lists_of_types_are_written_in_hexadecimal(type_: int, fields: byte
     all_types = fields + b"".join(bytes((window, 32)) + b"\xff" * 32 for window in range(1, 256))
     text = rdata_to_text(type_, all_types)
     assert len(text) < 3 * len(all_types)
-    assert all_types == rdata_from_text(type_, text, from_text("example.org"))
+    assert rdata_from_text(type_, text, from_text("example.org")) == all_types
     assert rdata_to_text(type_, fields + b"\0\1\x60").endswith(" A NS")

@@ -50,4 +50,4 @@ def test_serial_does_not_go_back_with_the_clock(policy: serials.Policy) -> None:
     year_ms = 365 * 86_400_000
     ahead = serials.next_serial(1, policy, now_ms + year_ms)
     assert ahead > serials.next_serial(1, policy, now_ms)
-    assert ahead + 1 == serials.next_serial(ahead, policy, now_ms)
+    assert serials.next_serial(ahead, policy, now_ms) == ahead + 1

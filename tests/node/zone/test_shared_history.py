@@ -27,7 +27,7 @@ def test_equals_tuple() -> None:
         assert [history[index] for index in range(-len(expected), len(expected))] == [*expected, *expected]
         begin = rng.randrange(len(expected))
         assert history[begin:] == expected[begin:]
-        assert SharedHistory(expected) == history
+        assert history == SharedHistory(expected)
         assert hash(SharedHistory(expected)) == hash(history)
 
 

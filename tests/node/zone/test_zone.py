@@ -28,7 +28,7 @@ def test_empty_non_terminals_exist(changes: list[tuple[Name, int, str]]) -> None
     assert {rrset for rrset in expected.values() if rrset.type != SOA} == {
         rrset for rrset in zone.iter_rrsets() if rrset.type != SOA
     }
-    assert len(expected) == zone.rrset_count
+    assert zone.rrset_count == len(expected)
 
 
 @given(CHANGES)
@@ -65,7 +65,7 @@ def test_change_increments_serial_in_soa() -> None:
     soa = zone.get(APEX, SOA)
     assert soa is not None
     assert zone.serial == 0
-    assert bytes(4) == soa.rdatas[0][2:6]
+    assert soa.rdatas[0][2:6] == bytes(4)
 
 
 @given(CHANGES)

@@ -110,12 +110,12 @@ def test_committed_entry_is_never_replaced(clock: Clock) -> None:
 def test_restart_between_snapshot_and_journal_compaction_loses_nothing(tmp_path: Path) -> None:
     settings = RaftSettings("solo", {"solo": "127.0.0.1:0"}, "127.0.0.1:0", "test", tmp_path, None)
     commands = [b"%d" % number for number in range(10)]
-    assert commands == _run(settings, commands)
+    assert _run(settings, commands) == commands
     before_compaction = (tmp_path / "journal").read_bytes()
     _run(RaftSettings("solo", settings.members, settings.bind, "test", tmp_path, None, snapshot_entries=5), [])
     assert (tmp_path / "snapshot").exists()
     (tmp_path / "journal").write_bytes(before_compaction)
-    assert commands == _run(settings, [])
+    assert _run(settings, []) == commands
 
 
 def _run(settings: RaftSettings, commands: list[bytes]) -> list[bytes]:
@@ -179,8 +179,8 @@ def test_late_message_keeps_newer_entries(clock: Clock) -> None:
     harness.append("n2", 1, (1, 0), *entries)
     for late in (entries[:1], []):
         reply = harness.append("n2", 1, (1, 0), *late, commit=4)
-        assert entries == harness.core.engine.log[1:]
-        assert 2 + len(late) == reply["next_node_idx"]
+        assert harness.core.engine.log[1:] == entries
+        assert reply["next_node_idx"] == 2 + len(late)
         assert harness.core.engine.commit_index == 2
 
 

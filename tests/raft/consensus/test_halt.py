@@ -62,7 +62,7 @@ def test_replica_halts_and_gets_no_more_entries(cluster: ThreeNodes, monkeypatch
     assert isinstance(cluster.propose(cluster.leader(), "later"), Committed)
     assert recipients
     assert "ns3" not in recipients
-    assert halt == replica.status().halt
+    assert replica.status().halt == halt
     assert halt.applied_index == replica.status().applied_index
     assert cluster.state_machines["ns3"].commands == [b"first"]
     assert exit_codes == []

@@ -186,7 +186,7 @@ def test_node_that_only_joins_elects_no_first_leader(cluster: RaftCluster, may_b
     settings = replace(cluster.settings("n1", ("n2", "n3")), may_bootstrap=may_bootstrap)
     cluster.nodes["n1"] = RaftNode(settings, RecordingStateMachine())
     cluster.nodes["n1"].start()
-    assert may_bootstrap == cluster.core("n1").members.may_vote({"bootstrapping": True})
+    assert cluster.core("n1").members.may_vote({"bootstrapping": True}) == may_bootstrap
 
 
 def test_unauthenticated_peer_does_not_prevent_bootstrap(cluster: RaftCluster) -> None:
@@ -285,7 +285,7 @@ def test_remote_member_needs_a_secret_or_certificates(tmp_path: Path) -> None:
         assert isinstance(refused, NotCommitted)
         assert "neither a shared secret" in refused.detail
         assert isinstance(node.propose(b"x").result(60), Committed)
-        assert before == node.status().members
+        assert node.status().members == before
         node.stop()
 
 

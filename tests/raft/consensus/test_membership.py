@@ -40,20 +40,20 @@ def test_adding_a_member_again_changes_nothing() -> None:
 
 def test_adding_a_member_with_another_address_moves_it() -> None:
     moved = apply_change(BOTH, MembershipChange("add", "b", "127.0.0.1:9")).member("b")
-    assert RaftMember("b", "127.0.0.1:9", "voter", "db") == moved
+    assert moved == RaftMember("b", "127.0.0.1:9", "voter", "db")
 
 
 def test_replaced_node_is_a_learner_without_data_dir_id() -> None:
-    assert RaftMember("b", "127.0.0.1:9", "learner") == apply_change(
-        BOTH, MembershipChange("replace", "b", "127.0.0.1:9")
-    ).member("b")
+    assert apply_change(BOTH, MembershipChange("replace", "b", "127.0.0.1:9")).member("b") == RaftMember(
+        "b", "127.0.0.1:9", "learner"
+    )
 
 
 def test_promoted_learner_keeps_its_data_dir_id() -> None:
     recorded = apply_change(TRIO, MembershipChange("record", "c", data_dir_id="dc"))
-    assert RaftMember("c", "127.0.0.1:3", "voter", "dc") == apply_change(
-        recorded, MembershipChange("promote", "c")
-    ).member("c")
+    assert apply_change(recorded, MembershipChange("promote", "c")).member("c") == RaftMember(
+        "c", "127.0.0.1:3", "voter", "dc"
+    )
 
 
 @pytest.mark.parametrize(
@@ -86,7 +86,7 @@ def test_address_without_port_is_refused() -> None:
 def test_encode_and_decode() -> None:
     assert decode_membership(encode_membership(TRIO)) == TRIO
     change = MembershipChange("add", "c", "127.0.0.1:3", note=b"n")
-    assert change == decode_change(encode_change(change))
+    assert decode_change(encode_change(change)) == change
     with pytest.raises(BadMembership):
         decode_membership(b"\x02garbage")
     with pytest.raises(BadMembership):

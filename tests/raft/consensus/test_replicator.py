@@ -65,8 +65,8 @@ def test_entries_of_one_turn_are_synced_once(clock: Clock) -> None:
         harness.transport._onMessageReceived(harness.peers["n2"], {"type": "append_entries", **append})
         assert harness.transport.sent == []  # nothing is acknowledged before it is durable
     sent = harness.tick()
-    assert list(range(2, 52)) == [each["next_node_idx"] - 1 for _, each in sent if each["success"]]
-    assert syncs + 2 == harness.journal.syncs  # the new term, and the fifty entries
+    assert [each["next_node_idx"] - 1 for _, each in sent if each["success"]] == list(range(2, 52))
+    assert harness.journal.syncs == syncs + 2  # the new term, and the fifty entries
 
 
 def test_leader_sends_entries_before_it_syncs_them(clock: Clock) -> None:
@@ -136,7 +136,7 @@ def test_bytes_in_flight_to_a_follower_are_limited(clock: Clock) -> None:
     assert INFLIGHT_BYTES_MAX <= size <= INFLIGHT_BYTES_MAX + APPEND_BYTES_MAX
     assert entries_of(harness.tick(0.11), "n2") == [[]]
     more = entries_of(harness.acknowledge("n2", sent[-1][-1][1]), "n2")
-    assert sent[-1][-1][1] + 1 == more[0][0][1]
+    assert more[0][0][1] == sent[-1][-1][1] + 1
 
 
 def test_large_entry_is_sent_in_one_message(clock: Clock) -> None:
@@ -180,7 +180,7 @@ def test_slow_applying_is_split_over_turns(clock: Clock) -> None:
     assert harness.core.has_entries_to_apply
     applied = len(harness.host.applied)
     harness.tick()
-    assert applied + 2 == len(harness.host.applied)
+    assert len(harness.host.applied) == applied + 2
 
 
 def test_follower_waiting_for_a_snapshot_gets_one_message_per_heartbeat(clock: Clock) -> None:
@@ -296,7 +296,7 @@ def test_node_that_connects_gets_the_current_commit_index(clock: Clock) -> None:
         commit_one(harness)
     harness.transport._onNodeConnected(harness.peers["n3"])
     indexes = [message["commit_index"] for to, message in harness.tick() if to == "n3" and "entries" in message]
-    assert [harness.core.engine.last_index] == indexes
+    assert indexes == [harness.core.engine.last_index]
 
 
 def test_new_commit_index_does_not_postpone_the_heartbeat(clock: Clock) -> None:
@@ -306,7 +306,7 @@ def test_new_commit_index_does_not_postpone_the_heartbeat(clock: Clock) -> None:
         commit_one(harness)
     due_s = harness.core.engine.heartbeat_due_s
     assert [message["no_reply"] for _, message in harness.tick(ANNOUNCE_S)] == [True, True]
-    assert due_s == harness.core.engine.heartbeat_due_s
+    assert harness.core.engine.heartbeat_due_s == due_s
 
 
 def test_follower_with_a_full_window_gets_one_message_per_heartbeat_interval(clock: Clock) -> None:

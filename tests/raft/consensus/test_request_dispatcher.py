@@ -114,4 +114,4 @@ def test_follower_tells_a_busy_leader_from_none(
     dispatcher.run()
     outcome = future.result(0)
     assert isinstance(outcome, NotCommitted)
-    assert reason == outcome.reason
+    assert outcome.reason == reason

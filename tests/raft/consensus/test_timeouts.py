@@ -23,7 +23,7 @@ def test_a_few_late_replies_change_nothing(clock: Clock) -> None:
     _follow(harness)
     for took_s in (0.04, 0.04, 0.4, 0.04, 0.4):
         harness.receive("n2", type="pong", clock_ms=0, sent_us=round((clock.now_s - took_s) * 1e6))
-    assert pytest.approx(0.04) == harness.core.timeouts.round_trips_s[harness.peers["n2"]]
+    assert harness.core.timeouts.round_trips_s[harness.peers["n2"]] == pytest.approx(0.04)
 
 
 @pytest.mark.parametrize("sent_us", [2**63 - 1, 0])

@@ -33,7 +33,7 @@ FAR_OFF = dt.datetime.now(dt.UTC) + dt.timedelta(days=40)
 )
 def test_certificate_contains_the_node_identity(identity: NodeIdentity) -> None:
     pair = issue(create_ca(identity.cluster), identity)
-    assert identity == read_identity(x509.load_pem_x509_certificate(pair.certificate))
+    assert read_identity(x509.load_pem_x509_certificate(pair.certificate)) == identity
 
 
 def test_certificate_without_node_identity_is_refused() -> None:
@@ -86,7 +86,7 @@ def test_nodes_with_certificates_exchange_messages(tmp_path: Path) -> None:
                         (len(b.messages) == 200 and a.messages) or a.transport._peers["b"].current is not used
                     )
                 )
-            assert list(range(200)) == b.texts()
+            assert b.texts() == list(range(200))
             assert connection.tls._tls.version() == "TLSv1.3"
             assert [] == a.refusals == b.refusals
 

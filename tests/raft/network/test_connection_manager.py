@@ -28,7 +28,7 @@ def _keep_silent_connections(monkeypatch: pytest.MonkeyPatch) -> None:
 )
 def test_ipv4_mapped_address_is_written_as_ipv4(address: tuple[str, int], text: str) -> None:
     """RFC 4291 section 2.5.5.2"""
-    assert text == socket_address(address[:2])
+    assert socket_address(address[:2]) == text
 
 
 @needs_ipv6

@@ -82,7 +82,7 @@ def test_text_of_a_peer_is_logged_short_and_escaped() -> None:
 def test_later_versions_have_room_for_more_tags() -> None:
     tags = {f"tag{number}": "x" * 255 for number in range(64)}
     _, hello = meet(side("a", "b", tags=tags), side("b", None))
-    assert tags == hello.tags
+    assert hello.tags == tags
 
 
 def test_tags_are_received_within_limits() -> None:

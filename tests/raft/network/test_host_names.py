@@ -60,7 +60,7 @@ def accepting_only(bind: str, **more: Any) -> TransportNode:
 
 @pytest.mark.parametrize("host", ["ns1", "NS1.example.net", "ns1.example.net.", "dns_ns1_1", "1a.2b"])
 def test_host_name_is_an_address(host: str) -> None:
-    assert (host.lower(), 7300) == parse_address(f"{host}:7300")
+    assert parse_address(f"{host}:7300") == (host.lower(), 7300)
     assert not is_loopback(f"{host}:7300")
 
 
@@ -144,7 +144,7 @@ def test_last_address_is_used_while_the_resolver_fails(
             b.transport.addNode(peer_node("a", NOWHERE))  # closes the connection
             await until(lambda: a.events.count(("connected", "b")) == 2)
             address, reason = a.refusals[-1]
-            assert address == to_b.address
+            assert to_b.address == address
             assert "cannot be resolved" in reason
 
     asyncio.run(run())
@@ -175,7 +175,7 @@ def test_hanging_lookups_are_limited_and_a_late_answer_counts(
     async def run() -> None:
         resolver = PeerResolver(asyncio.get_running_loop(), names, {}, None)
         for host in ("a.test", "a.test", "b.test", "a.test"):
-            assert Resolution((), "no answer in 0.01 seconds") == await resolver.resolve(host)
+            assert await resolver.resolve(host) == Resolution((), "no answer in 0.01 seconds")
         assert "2 other lookups" in (await resolver.resolve("c.test")).error
         names.answers.set()
         await until(lambda: not resolver._running)

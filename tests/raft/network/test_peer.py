@@ -40,7 +40,7 @@ def test_stop_during_a_dial_ends_the_task(turns: int) -> None:
             await asyncio.sleep(0)
         peer.stop()
         done, _ = await asyncio.wait([peer.task], timeout=20)
-        assert {peer.task} == done
+        assert done == {peer.task}
 
     asyncio.run(run())
 

@@ -55,7 +55,7 @@ def test_random_secrets_are_accepted(length: int) -> None:
     ],
 )
 def test_weak_secret_is_recognized(secret: bytes, weakness: str) -> None:
-    assert weakness == find_weakness(secret)
+    assert find_weakness(secret) == weakness
 
 
 def test_keys_differ_by_secret_and_purpose() -> None:
@@ -109,8 +109,8 @@ def test_stranger_sees_only_the_certificates_from_files(tmp_path: Path) -> None:
         node = TransportNode("a", security=files, data_dir_id="hidden-id", tags={"hidden": "tag"})
         async with closing(node):
             certificate, everything = await asyncio.to_thread(visit, node.port)
-            assert NodeIdentity("c1", "a", "voter") == read_identity(
-                x509.load_der_x509_certificate(certificate)
+            assert read_identity(x509.load_der_x509_certificate(certificate)) == NodeIdentity(
+                "c1", "a", "voter"
             )
             assert b"hidden" not in everything
 

@@ -196,7 +196,7 @@ def test_certificate_is_loaded_only_with_its_key(tmp_path: Path) -> None:
     assert not trust.look()  # it changed just now
     assert not trust.look()  # it does not fit
     assert "does not match the certificate" in trust.status.problem
-    assert old == fingerprint(trust.credentials.certificate)
+    assert fingerprint(trust.credentials.certificate) == old
     files.key.write_bytes(new_key)
     assert not trust.look()
     assert trust.look()
@@ -264,7 +264,7 @@ def test_readable_key_is_logged(tmp_path: Path) -> None:
     files.key.chmod(0o644)
     with capture_logs() as logs:
         TlsReloader(files, NS1)
-    assert [f"chmod 600 {files.key}"] == [each["hint"] for each in logs]
+    assert [each["hint"] for each in logs] == [f"chmod 600 {files.key}"]
 
 
 def test_certificate_of_another_ca_is_refused_at_start(tmp_path: Path) -> None:
@@ -278,7 +278,7 @@ def test_formats_of_revoked_fingerprints(tmp_path: Path) -> None:
     path = tmp_path / "refused"
     digits = "ab" * 32
     path.write_text(f"# gone\n\n{':'.join(['AB'] * 32)}  # ns2\n{digits}\n")
-    assert frozenset({digits}) == read_revoked(path)
+    assert read_revoked(path) == frozenset({digits})
     path.write_text(f"{digits}\nns2\n")
     with pytest.raises(RaftError, match=r"refused has no SHA-256 fingerprint in line 2"):
         read_revoked(path)

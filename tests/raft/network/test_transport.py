@@ -30,7 +30,7 @@ def test_messages_arrive_in_order(security: bytes | None) -> None:
             assert b.transport.send(to_a, {"text": "back"})
             await until(lambda: len(b.messages) == 1001 and a.messages)
             assert b.messages.pop(0) == ("a", {**values, "entries": [[b"\0c", 1, 2**60]]})
-            assert list(range(1000)) == b.texts()
+            assert b.texts() == list(range(1000))
             assert a.messages == [("b", {"text": "back"})]
 
     asyncio.run(run())
@@ -73,8 +73,8 @@ def test_simultaneous_dials_end_in_one_connection(
             assert first.transport.send(one, {"text": 1})
             assert second.transport.send(other, {"text": 2})
             await until(lambda: first.messages and second.messages)
-            assert [("connected", second.name)] == first.events
-            assert [("connected", first.name)] == second.events
+            assert first.events == [("connected", second.name)]
+            assert second.events == [("connected", first.name)]
             assert [] == first.refusals == second.refusals
 
     asyncio.run(run())
@@ -234,7 +234,7 @@ def test_small_messages_overtake_bulk_messages() -> None:
             assert a.transport.send(to_b, {"text": "heartbeat"})
             await until(lambda: len(b.messages) == 41)
             assert b.texts().index("heartbeat") < 10
-            assert list(range(40)) == [text for text in b.texts() if text != "heartbeat"]
+            assert [text for text in b.texts() if text != "heartbeat"] == list(range(40))
             await until(lambda: a.transport.backlog_bytes(to_b) == 0)
 
     asyncio.run(run())

@@ -252,7 +252,7 @@ def test_messages_arrive_during_a_flood_of_connections(
                     assert a.transport.send(to_b, {"text": number})
                     await wait_for_message(b, number)
                 assert len(b.transport._connections.pending) <= PENDING_CONNECTIONS_MAX
-            assert list(range(0, 100, 5)) == b.texts()
+            assert b.texts() == list(range(0, 100, 5))
             assert a.events[-1] == ("connected", "b")
             for connection in connections:
                 connection.close()

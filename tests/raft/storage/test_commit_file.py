@@ -73,8 +73,8 @@ def test_node_without_a_leader_applies_committed_entries_only(
     try:
         wait_until(lambda: node.status().applied_index > 1, "the entries are applied")
         status = node.status()
-        assert applied_index == status.stored_commit_index
-        assert applied_index == status.commit_index
+        assert status.stored_commit_index == applied_index
+        assert status.commit_index == applied_index
         wait_until(lambda: node.status().applied_index == applied_index, "all of them are applied")
     finally:
         node.stop()

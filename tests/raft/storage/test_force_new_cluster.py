@@ -120,7 +120,7 @@ def test_replicas_are_named_and_cannot_be_forced(tmp_path: Path) -> None:
     with pytest.raises(RaftError, match=r"n2 is a replica.*qdns backup create FILE --data"):
         force_new_cluster(cluster.settings("n2", ("n2",)))
     journal = WalJournal(tmp_path / "n2" / "journal", "test", "n2")
-    assert members == decode_membership(journal[-1][0]).members
+    assert decode_membership(journal[-1][0]).members == members
     journal.close()
 
 

@@ -229,7 +229,7 @@ def test_flipped_bit_is_refused(tmp_path: Path) -> None:
         damaged[position // 8] ^= 1 << position % 8
         path.write_bytes(damaged)
         if position // 8 >= seal_begins:
-            assert whole == read_journal(tmp_path)
+            assert read_journal(tmp_path) == whole
             continue
         with pytest.raises(RaftError, match=str(path)) as caught:
             open_journal(tmp_path)
@@ -261,7 +261,7 @@ def test_damage_to_a_sealed_batch_is_refused(tmp_path: Path, how: str) -> None:
     with pytest.raises(RaftError, match="is damaged"):
         open_journal(tmp_path)
     path.write_bytes(data[:-1])
-    assert promised == read_journal(tmp_path)[0][-1][0]
+    assert read_journal(tmp_path)[0][-1][0] == promised
 
 
 def test_damage_up_to_the_end_of_the_file_is_refused(tmp_path: Path) -> None:
@@ -287,18 +287,18 @@ def test_torn_write_is_kept_without_space_for_a_copy(tmp_path: Path, is_full: bo
     disk.set_aside = Mock(side_effect=OSError(errno.ENOSPC, "No space left on device"))
     disk.fails = "write" if is_full else None
     journal = WalJournal(tmp_path / "journal", *IDENTITY, disk)
-    assert entries == journal[:]
+    assert journal[:] == entries
     if is_full:
         for attempt in (journal.sync, journal.recover):
             with pytest.raises(DiskFault):
                 attempt()
-        assert whole + b"torn" == (tmp_path / "journal").read_bytes()
+        assert (tmp_path / "journal").read_bytes() == whole + b"torn"
         disk.fails = None
         journal.recover()
     journal.add(b"new", entries[-1][1] + 1, 9)
     journal.close()
     assert (tmp_path / "journal.torn").read_bytes() == b"torn"
-    assert entries == read_journal(tmp_path)[0][:-1]
+    assert read_journal(tmp_path)[0][:-1] == entries
 
 
 def test_torn_write_is_cut(tmp_path: Path) -> None:
@@ -407,7 +407,7 @@ def test_journal_of_another_node_or_cluster_is_refused(
     with pytest.raises(RaftError, match=words) as caught:
         open_journal(tmp_path, identity)
     assert caught.value.exit_code == 3
-    assert before == (tmp_path / "journal").read_bytes()
+    assert (tmp_path / "journal").read_bytes() == before
 
 
 def test_newer_format_is_refused(tmp_path: Path) -> None:
@@ -457,7 +457,7 @@ def test_no_write_after_a_disk_error(tmp_path: Path, what: str, number: int) -> 
     ):
         with pytest.raises(RaftError, match=os.strerror(number)):
             again()
-    assert calls == disk.calls_after_failure
+    assert disk.calls_after_failure == calls
     journal.close()
     assert read_journal(tmp_path)[0][0] == (b"kept", 1, 1)
 
@@ -533,7 +533,7 @@ def test_compaction_keeps_entries_that_are_not_synced(tmp_path: Path) -> None:
     journal.add(b"newer", 9, 2)
     journal.deleteEntriesTo(1)
     journal.close()
-    assert [*expected[1:], (b"newer", 9, 2)] == read_journal(tmp_path)[0]
+    assert read_journal(tmp_path)[0] == [*expected[1:], (b"newer", 9, 2)]
 
 
 def test_gap_between_entries_is_an_error(tmp_path: Path) -> None:

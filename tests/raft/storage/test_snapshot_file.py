@@ -68,7 +68,7 @@ def test_failed_write_keeps_the_old_snapshot(tmp_path: Path) -> None:
 
     with pytest.raises(ZeroDivisionError):
         store(tmp_path).write(META, broken())
-    assert data == (tmp_path / "snapshot").read_bytes()
+    assert (tmp_path / "snapshot").read_bytes() == data
 
 
 @pytest.mark.parametrize("what", ["create", "write", "fdatasync", "replace", "sync_directory"])
@@ -130,7 +130,7 @@ def test_received_snapshot_replaces_the_old_one_when_complete(tmp_path: Path) ->
         (tmp_path / name).mkdir()
     source.write(META, iter(PIECES))
     results = [target.accept(*chunk) for chunk in chunks(source)]
-    assert [False] * (len(results) - 1) + [True] == results
+    assert results == [False] * (len(results) - 1) + [True]
     assert not (tmp_path / "b" / "snapshot").exists()
     meta, pieces = target.received()
     assert meta == META
@@ -182,7 +182,7 @@ def test_replaced_snapshot_is_sent_to_its_end(tmp_path: Path) -> None:
     sent = chunks(source)
     begin = next(sent)[3]
     source.write(META, iter([b"newer"]))
-    assert data == begin + b"".join(chunk for _, _, _, chunk in sent)
+    assert begin + b"".join(chunk for _, _, _, chunk in sent) == data
 
 
 def test_newer_format_is_refused(tmp_path: Path) -> None:

@@ -245,7 +245,7 @@ def record_zone_restore() -> Recorder:
     log.take_snapshot()
     log.do(Entry(BatchCommand(tuple(restore.steps)), log.now_ms, "test", purpose=Purpose("restore")))
     _pass_days(log, (key.tag,))
-    assert (key,) == log.state.signing[ZONE].keys
+    assert log.state.signing[ZONE].keys == (key,)
     return log
 
 

@@ -159,7 +159,7 @@ def data_damaged(incident: Incident) -> None:
     incident.write("after-damage", 1, 3)
     incident.confirm("ns2", by=1)
     _replace(incident, 2)
-    assert journal == (list_copies(path.parent)[-1].path / "journal").read_bytes()
+    assert (list_copies(path.parent)[-1].path / "journal").read_bytes() == journal
     incident.expect_answer("after-damage", ADDRESS, 2)
 
 

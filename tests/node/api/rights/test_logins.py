@@ -227,7 +227,7 @@ def test_wrong_passwords_are_limited(api: Api) -> None:
         ("192.0.2.3", [PASSWORD] * 11, [303] * 10 + [429]),
     ):
         api.client_address = address
-        assert statuses == [log_in(api, password=password).status_code for password in passwords]
+        assert [log_in(api, password=password).status_code for password in passwords] == statuses
 
 
 def test_cookie_is_hidden_from_scripts_and_other_sites(api: Api) -> None:

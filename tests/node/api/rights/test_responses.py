@@ -43,5 +43,5 @@ def test_row(title: str) -> None:
         dispatcher.close()
         return marks
 
-    assert TABLE[title] == asyncio.run(try_all())
+    assert asyncio.run(try_all()) == TABLE[title]
     assert cluster.state is first_state()

@@ -65,9 +65,9 @@ def mark_of(key_name: str, zone: str, changes: list[str], grants: tuple[str, ...
 @pytest.mark.parametrize("title", TABLE)
 def test_row(title: str) -> None:
     zone, change = title.split(": ")
-    assert TABLE[title] == {key: mark_of(key, zone, [change], grants) for key, grants in GRANTS.items()}
+    assert {key: mark_of(key, zone, [change], grants) for key, grants in GRANTS.items()} == TABLE[title]
 
     step = f"add step.{zone} TXT"
     for changes in ([step, change], [change, step]):
         found = {key: mark_of(key, zone, changes, (*grants, STEP_GRANT)) for key, grants in GRANTS.items()}
-        assert TABLE[title] == found, changes
+        assert found == TABLE[title], changes

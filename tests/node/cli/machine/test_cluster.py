@@ -74,7 +74,7 @@ def test_up_status_kill_restart_down(qdns: Qdns, cluster: LocalCluster) -> None:
 
     before = pids(cluster)
     assert qdns("cluster", "up", "--detach").code == 0
-    assert before == pids(cluster)
+    assert pids(cluster) == before
 
     assert qdns("cluster", "kill", "ns2").code == 0
     assert pids(cluster)[1] is None
@@ -344,7 +344,7 @@ def test_signal_stops_all_nodes_in_foreground(
                 cluster.start([cluster.members[0]])
             assert next(lines) == "  ns1 is running again\n"
             foreground.send_signal(which)
-            assert code == foreground.wait(DEADLINE_S)
+            assert foreground.wait(DEADLINE_S) == code
         finally:
             foreground.kill()
     assert pids(cluster) == [None, None]
@@ -465,7 +465,7 @@ def test_root_kills_only_workers_of_the_user_who_listed_them(
         os.chown(state, 12345, -1)
         assert qdns("cluster", "down").code == 0
         process.terminate()
-        assert -ending == process.wait()
+        assert process.wait() == (-ending)
 
 
 def test_lock_is_not_created_through_a_link(qdns: Qdns, cluster: LocalCluster, folder: Path) -> None:

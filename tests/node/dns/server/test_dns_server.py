@@ -62,7 +62,7 @@ def test_pipelined_queries_are_all_answered() -> None:
         writer.write(data[7:])
         writer.write_eof()
         ids = [int.from_bytes((await read_frame(reader))[:2], "big") for _ in packets]
-        assert list(range(300)) == sorted(ids)
+        assert sorted(ids) == list(range(300))
         assert await reader.read() == b""
 
     serve(test)

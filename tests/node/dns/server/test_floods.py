@@ -94,7 +94,7 @@ def test_flood_is_shed_and_other_zone_goes_first(tmp_path: Path, has_workers: bo
         async with running(node, tmp_path) as client:
             for _ in range(PLACES):  # each response frees its place
                 answer = await ask(client, FLOOD)
-                assert answer != shed_response(FLOOD)
+                assert shed_response(FLOOD) != answer
             node.has_time = False
             sent = 0
             while not node.shed_count():
@@ -108,7 +108,7 @@ def test_flood_is_shed_and_other_zone_goes_first(tmp_path: Path, has_workers: bo
             node.has_time = True
             responses = [await loop.sock_recv(client, 4096) for _ in range(sent)]
             assert sent - 1 == responses.count(answer)
-            assert [answer, answer] != responses[:2]
+            assert responses[:2] != [answer, answer]
 
     asyncio.run(run())
 
@@ -142,7 +142,7 @@ def test_shedding_after_a_long_wait_has_the_rate_limit(tmp_path: Path) -> None:
             node.has_time, node.now_s = True, WAIT_S_MAX + 1
             await until(node.shed_count)
             # This server has no limit for its own responses, and the worker keeps their order.
-            assert OTHER_ZONE[12:] == (await ask(client, OTHER_ZONE))[12 : len(OTHER_ZONE)]
+            assert (await ask(client, OTHER_ZONE))[12 : len(OTHER_ZONE)] == OTHER_ZONE[12:]
 
     asyncio.run(run())
 
@@ -246,7 +246,7 @@ def test_burst_is_shed_only_if_it_takes_long(tmp_path: Path, cost_s: float, is_s
                 client.send(FLOOD)
             # Look in every turn of the loop: during a real pause, waiting jobs would advance the simulated clock.
             await until(lambda: len(answered) + node.shed_count() + node.share.waiting == 256, pause_s=0)
-            assert is_shed == bool(node.shed_count())
+            assert bool(node.shed_count()) == is_shed
             assert not is_shed or node.now_s < WAIT_S_MAX
 
     asyncio.run(run())
@@ -292,7 +292,7 @@ def test_connection_waits_and_loses_nothing(tmp_path: Path) -> None:
             assert node.share.waiting == 1
             assert connection.transport.is_reading() is False
             node.has_time = True
-            assert (len(answer).to_bytes(2) + answer) * 500 == await reader.read()
+            assert await reader.read() == (len(answer).to_bytes(2) + answer) * 500
             writer.close()
 
     asyncio.run(run())

@@ -46,7 +46,7 @@ def test_targets_are_name_servers_and_also_notify() -> None:
     """RFC 1996 section 2.3: all NS with known addresses, except the SOA's MNAME and this server."""
     settings = NotifySettings(also=("203.0.113.53:5353",), own_addresses=frozenset({"203.0.113.3"}))
     state = State(zones=Map(ZONES))
-    assert [ListenAddress("203.0.113.53", 5353)] == list(configured_targets(state, EXAMPLE, settings))
+    assert list(configured_targets(state, EXAMPLE, settings)) == [ListenAddress("203.0.113.53", 5353)]
     servers = [ListenAddress("203.0.113.2", 53), ListenAddress("2001:db8::2", 53)]
     assert find_name_servers(state, EXAMPLE, settings.own_addresses, EgressPolicy(), ()) == (servers, "")
     configured = [ListenAddress("203.0.113.2", 53), ListenAddress("203.0.113.3", 53)]
@@ -117,7 +117,7 @@ def test_notify_contains_soa() -> None:
         assert message.opcode() == dns.opcode.NOTIFY
         assert message.flags & dns.flags.AA == dns.flags.AA
         assert str(message.question[0].name) == "example."
-        assert ZONES[EXAMPLE].serial == message.answer[0][0].serial
+        assert message.answer[0][0].serial == ZONES[EXAMPLE].serial
 
     run_notifier(test)
 

@@ -105,11 +105,11 @@ def test_expensive_nsec3_parameters_are_a_problem(pair: Pair) -> None:
 
 
 def test_timers(pair: Pair) -> None:
-    assert 1000 * (1 + SETTINGS.refresh_s) == pair.refresh().due_ms
+    assert pair.refresh().due_ms == 1000 * (1 + SETTINGS.refresh_s)
     assert [pair.refresh(is_up=False).due_ms // 1000 - 1 for _ in range(6)] == [2, 8, 32, 128, 512, 600]
     last = pair.refresh(now_s=SETTINGS.expire_s, is_up=False)
     assert last.status == "loaded"
-    assert 1000 * (1 + SETTINGS.expire_s) == last.due_ms
+    assert last.due_ms == 1000 * (1 + SETTINGS.expire_s)
     assert pair.refresh(now_s=1 + SETTINGS.expire_s, is_up=False).status == "expired"
     transfer = dns.message.make_query("shop.example", "AXFR").to_wire()
     assert (
@@ -212,7 +212,7 @@ def test_catalog_adds_and_deletes_only_its_own_members() -> None:
         pair.follow(ONE).problem
         == "left out: mail.example.org (it is inside example.org), example.org (it already exists)"
     )
-    assert sorted([*many, SHOP]) == followed_members(pair.ours.state, ONE)
+    assert followed_members(pair.ours.state, ONE) == sorted([*many, SHOP])
     assert "comes from the catalog" in refusal(pair.ours, DeleteZone(SHOP))
     accept(pair.primary, CATALOG.put(Catalog(ONE, ("shop.*",)), force=True))
     assert "deletes 120 of 121" in pair.refresh(ONE).problem

@@ -89,7 +89,7 @@ def test_at_most_99_unsigned_messages_in_a_row(pair: Pair) -> None:
 def test_notify_does_not_fill_the_audit_log(pair: Pair) -> None:
     before = pair.ours.state.audit
     accept(pair.ours, RequestRefresh((SHOP,)))
-    assert before == pair.ours.state.audit
+    assert pair.ours.state.audit == before
 
 
 def test_disabled_delegation_gives_no_names_to_a_catalog(pair: Pair) -> None:
@@ -120,4 +120,4 @@ def test_catalog_needs_the_client_certificate(question: str, transport: str, rco
     settings = RespondSettings(access=Access(transfers_need_tls=True))
     view = View(state.zones.set(ONE, Zone(ONE, 0)), True, "ns1", settings, state.zones, state=state)
     packet = dns.message.make_query(*question.split()).to_wire()
-    assert rcode == respond(packet, QueryClient("127.0.0.1", transport), view).rcode
+    assert respond(packet, QueryClient("127.0.0.1", transport), view).rcode == rcode

@@ -69,7 +69,7 @@ def test_refreshes_without_news_share_an_entry(pair: Pair) -> None:
     async def work() -> None:
         for now_s in range(2, 10):
             await leader.refresh(now_s)
-        assert index == pair.ours.state.index
+        assert pair.ours.state.index == index
         await leader.refresher.write_timers(time.monotonic() + CONFIRMATIONS_S)
         assert pair.ours.state.index == index + 1
         assert pair.ours.state.secondary_zones[SHOP].refreshed_ms == 9_000
@@ -128,7 +128,7 @@ def test_large_transfer_ends_before_the_log_gets_any_of_it(pair: Pair) -> None:
     accept(pair.primary, ChangeZone(SHOP, tuple(put(f"m{number}") for number in range(1_100))))
     index = pair.ours.state.index
     assert "would have 101 records" in pair.refresh().problem
-    assert index + 1 == pair.ours.state.index
+    assert pair.ours.state.index == index + 1
 
 
 def test_transfer_that_outgrows_memory_ends_before_the_log_gets_any_of_it(pair: Pair) -> None:
@@ -139,7 +139,7 @@ def test_transfer_that_outgrows_memory_ends_before_the_log_gets_any_of_it(pair: 
     accept(pair.primary, ChangeZone(SHOP, tuple(put(f"m{number}") for number in range(1_100))))
     index = pair.ours.state.index
     assert "not enough memory" in pair.refresh().problem
-    assert index + 1 == pair.ours.state.index
+    assert pair.ours.state.index == index + 1
 
 
 def test_members_share_the_quota_of_their_catalog() -> None:

@@ -51,15 +51,15 @@ def settings_of(
 )
 def test_allow_update(lines: str, keys: set[bytes] | None, networks: tuple[object, ...] | None) -> None:
     access = settings_of(lines).respond.access
-    assert keys == access.update_keys
-    assert networks == access.update_networks
+    assert access.update_keys == keys
+    assert access.update_networks == networks
     assert list(access.updates) == [CERTBOT]
 
 
 def test_allow_transfer() -> None:
     assert settings_of("").respond.access.transfer_networks == LOOPBACK
     access = settings_of('allow_transfer = ["key:xfr"]').respond.access
-    assert frozenset({XFR}) == access.transfer_keys
+    assert access.transfer_keys == frozenset({XFR})
     assert access.transfer_networks == ()
 
 
@@ -67,7 +67,7 @@ def test_also_notify() -> None:
     settings = settings_of("", KEYS + NODES, node="ns1")
     notify = with_secondaries(settings, [("192.0.2.1:53", ""), ("192.0.2.2:5353", "xfr")]).notify
     assert notify.also == ("192.0.2.1:53", "192.0.2.2:5353")
-    assert [ListenAddress("192.0.2.2", 5353)] == list(notify.keys)
+    assert list(notify.keys) == [ListenAddress("192.0.2.2", 5353)]
     assert notify.keys[ListenAddress("192.0.2.2", 5353)].name == XFR
     assert notify.own_addresses == {"127.0.0.1", "127.0.0.2", "127.0.0.3"}
 
@@ -124,10 +124,10 @@ def test_no_workers_start_without_the_compiled_reader(
     settings = settings_of(line)
     with structlog.testing.capture_logs() as lines:
         assert component.count_udp_workers(settings.table, ["127.0.0.1:53", "192.0.2.1:53"]) == 0
-    assert ["answers_slow"] * is_problem == [fault.code for fault in faults.present()]
-    assert ["dns.slow"] * is_problem == [entry["event"] for entry in lines]
+    assert [fault.code for fault in faults.present()] == ["answers_slow"] * is_problem
+    assert [entry["event"] for entry in lines] == ["dns.slow"] * is_problem
     results = doctor._check_workers(loads(f"[dns]\n{line}", {}))
-    assert ["warning"] * is_problem == [result.verdict for result in results]
+    assert [result.verdict for result in results] == ["warning"] * is_problem
 
 
 def test_slow_answers_on_loopback_are_only_a_note(monkeypatch: pytest.MonkeyPatch) -> None:

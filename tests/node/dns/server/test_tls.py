@@ -55,7 +55,7 @@ def test_only_responses_over_tls_are_padded(transport: str, multiple: int) -> No
     answer = exchange(packet, view(ZONES), QueryClient("192.0.2.9", transport))  # type: ignore[arg-type]
     length = len(answer.wire or b"")
     assert (0 if multiple else length) == (length % multiple if multiple else len(answer.wire or b""))
-    assert bool(multiple) == any(option.otype == PADDING for option in answer.options)
+    assert any(option.otype == PADDING for option in answer.options) == bool(multiple)
 
 
 def test_no_padding_without_option() -> None:

@@ -163,7 +163,7 @@ def test_reader_follows_growth() -> None:
     table.change(
         {apex: after}, Changed(names=((apex, apex), *((apex, each.name) for each in many)), zones=(apex,))
     )
-    assert before == table.answer(query)
+    assert table.answer(query) == before
     last = packet(from_text("h2999.example."), 1)
     assert table.expected(last, 1) == [table.answer(last)]
     assert table.writer.nodes > 3_000

@@ -93,7 +93,7 @@ def test_lease_renewal_changes_no_answer(table: LeasedTable) -> None:
     before = table.writer.heap.end
     for _ in range(10):
         table.change(table.zones, Changed(leases=(KEY,)))
-    assert before == table.writer.heap.end
+    assert table.writer.heap.end == before
 
 
 def test_name_is_normal_after_lease_ended(table: LeasedTable) -> None:

@@ -176,7 +176,7 @@ def test_render_error_affects_one_name(broken: str, monkeypatch: pytest.MonkeyPa
         expected = {"": set(), "sub": {"sub", "x.sub"}, "*.wild": {"x.wild"}, "www": {"www"}, "b": {"b"}}[
             broken
         ]
-        assert (set(texts) - expected if broken else set()) == answered
+        assert answered == (set(texts) - expected if broken else set())
         changed = [Replacement(name, TXT, make_rrset(name, TXT, 60, [b"\x01x"]))]
         table.change(
             {**table.zones, apex: with_changes(table.zones[apex], changed, number + 2)},

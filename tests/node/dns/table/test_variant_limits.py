@@ -51,7 +51,7 @@ def test_failed_endpoint_is_gone_before_all_names_are_rendered(monkeypatch: pyte
     monkeypatch.setattr(writer, "TURN_STEPS_MAX", 1)
     server.vote(FRA, up=False)
     for count in range(1, len(LABELS) + 1):
-        assert count == len(prepared(server))
+        assert len(prepared(server)) == count
         assert FRA not in {server.data(label, f"11.0.{number}.1") for label in LABELS for number in range(6)}
         server.table.writer.render_deferred()
     assert not server.table.writer.has_deferred
@@ -64,7 +64,7 @@ def test_deferred_name_of_one_class_stays_hidden_from_others(monkeypatch: pytest
     for forwarded in (1, 0):
         server.forwarded = 0
         assert [server.data("intranet", client) for client in (OFFICE, OTHER)] == ["10.0.0.1", "NXDOMAIN"]
-        assert forwarded == server.forwarded
+        assert server.forwarded == forwarded
         server.table.writer.render_deferred()
 
 
@@ -171,7 +171,7 @@ def test_cnames_of_another_zone_do_not_depend_on_a_service(
         response = server.ask(packet(from_text(f"c{number}", other.name), A), EU)
         assert [str(rrset[0]) for rrset in response.answer] == ["www.example.org."]
     assert server.forwarded == 0
-    assert set() == server.view.classes.differing(server.view.zones, from_text("c0", other.name), A)
+    assert server.view.classes.differing(server.view.zones, from_text("c0", other.name), A) == set()
 
 
 def test_signed_cname_to_another_zone_is_prepared_for_every_type() -> None:
@@ -179,7 +179,7 @@ def test_signed_cname_to_another_zone_is_prepared_for_every_type() -> None:
     for type_ in (A, CNAME, ANY):
         for dnssec, types in ((False, [CNAME]), (True, [CNAME, RRSIG])):
             response = server.ask(question("out", type_, dnssec=dnssec), OTHER)
-            assert types == [rrset.rdtype for rrset in response.answer]
+            assert [rrset.rdtype for rrset in response.answer] == types
     assert server.forwarded == 0
 
 
@@ -193,4 +193,4 @@ def test_cname_is_followed_only_while_no_zone_below_has_its_target() -> None:
         table.writer.publish(zones, None)
         response = table.answer(packet(from_text("alias.example."), A))
         assert response
-        assert record_count == int.from_bytes(response[6:8])
+        assert int.from_bytes(response[6:8]) == record_count

@@ -99,7 +99,7 @@ def worker() -> Iterator[Worker]:
 
 def test_flood_is_truncated_and_leaves_places_to_all_others(worker: Worker) -> None:
     responses = [worker.ask(FLOOD) for _ in range(PLACES)]
-    assert [None] * (PLACES // 2) + [shed_response(FLOOD)] * (PLACES // 2) == responses
+    assert responses == [None] * (PLACES // 2) + [shed_response(FLOOD)] * (PLACES // 2)
     assert worker.table.words[stats.SHED] == PLACES // 2
     response = dns.message.from_wire(shed_response(FLOOD))
     assert dns.message.from_wire(FLOOD).is_response(response)
@@ -125,8 +125,8 @@ def test_only_queries_get_a_truncated_response(worker: Worker) -> None:
     worker.fill()
     for packet, kind in MESSAGES.items():
         is_query = dns.opcode.from_flags(packet[2] << 8) == dns.opcode.QUERY and packet != FLOOD[:15]
-        assert is_query == bool(worker.ask(packet))
-        assert kind == kind_of(datagram_flow(packet, LOOPBACK, lambda _: 0))
+        assert bool(worker.ask(packet)) == is_query
+        assert kind_of(datagram_flow(packet, LOOPBACK, lambda _: 0)) == kind
 
 
 def test_compiled_reader_agrees_with_python(worker: Worker) -> None:

@@ -81,8 +81,8 @@ def test_each_response_goes_to_its_client(table: AnswerTable, listener: socket.s
     for number, client in enumerate(clients):
         if number % 5 in (0, 2):
             answer = client.recv(4096)
-            assert number == int.from_bytes(answer[:2], "big")
-            assert (0 if number % 5 == 0 else 3) == answer[3] & 15
+            assert int.from_bytes(answer[:2], "big") == number
+            assert answer[3] & 15 == (0 if number % 5 == 0 else 3)
     assert len(forwarded) == 8
     assert sum(table.words[stats.TIMES : stats.TIMES + stats.TIME_BUCKETS]) == 40
     assert table.words[stats.SHORT] == 8
@@ -92,7 +92,7 @@ def test_each_response_goes_to_its_client(table: AnswerTable, listener: socket.s
         assert send_one(listener, query[:2] + b"\x80" + query[3:], sender)
     for number, client in enumerate(clients):
         if number % 5 == 1:
-            assert number == int.from_bytes(client.recv(4096)[:2], "big")
+            assert int.from_bytes(client.recv(4096)[:2], "big") == number
         client.close()
 
 
@@ -153,7 +153,7 @@ def test_response_comes_from_queried_address(table: AnswerTable) -> None:
     client = connect(listener, "127.0.0.77")
     client.send(WWW)
     serve_all(table, batch, 1)
-    assert WWW[:2] == client.recv(4096)[:2]
+    assert client.recv(4096)[:2] == WWW[:2]
     client.close()
     listener.close()
 
@@ -189,9 +189,9 @@ def test_compiled_reader_returns_to_python(table: AnswerTable, *, has_unusual_qu
         client.send(query)
     if not has_unusual_query:
         table.writer.withdraw()
-    assert (2 * BATCH if has_unusual_query else BATCH) == batch.serve(table.native)
+    assert batch.serve(table.native) == (2 * BATCH if has_unusual_query else BATCH)
     assert batch.serve(table.native) == BATCH
-    assert ([CHAOS] if has_unusual_query else [WWW] * 2 * BATCH) == forwarded
+    assert forwarded == ([CHAOS] if has_unusual_query else [WWW] * 2 * BATCH)
     client.close()
     listener.close()
 

@@ -138,7 +138,7 @@ def test_worker_with_invalid_message_is_replaced(tmp_path: Path, message: bytes,
                 main.workers._supervisor._read(slot, ours)
             assert "invalid message" in slot.last_error
             await until_answers(client, packet(WWW, 1), expected(main, packet(WWW, 1)))
-            assert pid != slot.pid
+            assert slot.pid != pid
 
     asyncio.run(scenario())
 
@@ -179,7 +179,7 @@ def test_numbers_for_aarch64() -> None:
     header = Path("/usr/include/asm-generic/unistd.h").read_text()
     numbers = dict(re.findall(r"#define __NR(?:3264)?_(\w+)\s+(\d+)", header))
     for name, (_, number) in seccomp.NUMBERS.items():
-        assert str(number) == numbers.get(name.removeprefix("new"), "None"), name
+        assert numbers.get(name.removeprefix("new"), "None") == str(number), name
     for is_udp in (True, False):
         assert seccomp.build_filter(sandbox._permitted_calls(is_udp=is_udp, may_open=True), "aarch64")
 

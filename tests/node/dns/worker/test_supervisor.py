@@ -165,7 +165,7 @@ def test_large_change_is_visible_after_wait_shown(tmp_path: Path) -> None:
                 assert await main.workers.wait_shown(20)
                 query = packet(from_text(f"h49.new{last}."), 1)
                 assert expected(main, query) == await ask(client, query)
-            assert saved_ns == saved.stat().st_mtime_ns, "the event loop must not wait for the disk"
+            assert saved.stat().st_mtime_ns == saved_ns, "the event loop must not wait for the disk"
 
     asyncio.run(scenario())
 
@@ -182,7 +182,7 @@ def test_killed_worker_is_replaced(tmp_path: Path) -> None:
                 pid = main.workers.slots[0].pid
                 os.kill(pid, signal.SIGKILL)
                 assert expected(main, query) == await ask(client, query)
-                assert pid != main.workers.slots[0].pid
+                assert main.workers.slots[0].pid != pid
 
     asyncio.run(scenario())
 
@@ -684,7 +684,7 @@ def test_tcp_server_shares_address_with_workers(tmp_path: Path) -> None:
         client = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         client.setblocking(False)
         client.connect((host, int(port)))
-        assert over_tcp == await ask(client, query)
+        assert await ask(client, query) == over_tcp
         client.close()
         writer.close()
         await fast.stop()

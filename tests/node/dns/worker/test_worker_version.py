@@ -13,4 +13,4 @@ def test_version_covers_the_code_for_shared_memory(changed: str, monkeypatch: py
     before = ipc.version.__wrapped__()
     read_bytes = Path.read_bytes
     monkeypatch.setattr(Path, "read_bytes", lambda path: b"" if path.name == changed else read_bytes(path))
-    assert before != ipc.version.__wrapped__()
+    assert ipc.version.__wrapped__() != before

@@ -509,7 +509,7 @@ def test_rotating_pool_with_a_check_costs_few_entries_and_a_stable_one_none():
         await asyncio.sleep(400)
         entries = len(world.log)
         await asyncio.sleep(200)
-        assert entries == len(world.log)
+        assert len(world.log) == entries
 
     run_probers(world, script, "ns1", "ns2", "ns3", resolver=resolver)
     assert len(set(changes)) <= 9
@@ -556,10 +556,10 @@ def test_private_address_is_probed_only_if_no_limited_client_can_write_it(writab
     world = registering(service("pool", INNER, check=NO_CHECK), service("www", "pool.example.test"))
     world.do(record(INNER, "A", "10.0.0.1", "127.0.0.1"))
     run_for(30, world, StubResolver(), egress=with_writable(*writable))
-    assert probed == {address for *_, address in world.probed}
-    assert probed == {
+    assert {address for *_, address in world.probed} == probed
+    assert {
         key for key, state in world.state.services[WWW].endpoints if state.host and state.verdict == "up"
-    }
+    } == probed
 
 
 def test_forbidden_address_stays_so_while_a_cname_keeps_it():

@@ -52,7 +52,7 @@ def test_only_records_of_the_chain_count():
         "LB.example.net. 30 CNAME Edge.CDN.test.",
         "lb.example.net. 1 A 203.0.113.67",
     )
-    assert AddressAnswer(("192.0.2.9", "192.0.2.10"), 30, (from_text("edge.cdn.test"),)) == answer
+    assert answer == AddressAnswer(("192.0.2.9", "192.0.2.10"), 30, (from_text("edge.cdn.test"),))
 
 
 def test_unfinished_chain_is_followed():
@@ -61,7 +61,7 @@ def test_unfinished_chain_is_followed():
             return [response_to(packet, "edge.cdn.test. 20 A 192.0.2.1")]
         return [response_to(packet, "lb.example.net. 30 CNAME edge.cdn.test.", flags="AA")]
 
-    assert AddressAnswer(("192.0.2.1",), 20, (from_text("edge.cdn.test"),)) == look_up(respond)
+    assert look_up(respond) == AddressAnswer(("192.0.2.1",), 20, (from_text("edge.cdn.test"),))
 
 
 def test_loop_and_long_chain_have_no_address():
@@ -74,8 +74,8 @@ def test_loop_and_long_chain_have_no_address():
 
 
 def test_missing_records_are_a_result_with_the_negative_ttl():
-    assert AddressAnswer((), 120) == answered(authority=[SOA], type_=AAAA)
-    assert AddressAnswer((), 120, is_nxdomain=True) == answered(authority=[SOA], rcode="NXDOMAIN")
+    assert answered(authority=[SOA], type_=AAAA) == AddressAnswer((), 120)
+    assert answered(authority=[SOA], rcode="NXDOMAIN") == AddressAnswer((), 120, is_nxdomain=True)
 
 
 def test_ipv4_address_in_ipv6_form_is_dropped():
@@ -172,4 +172,4 @@ def test_address_that_no_server_has_is_a_failed_lookup(address):
     line = f"lb.example.net. 60 {word} "
     assert f"{address} is not the address of a server" in answered(line + address, type_=type_).error
     assert answered(line + address, type_=type_).is_link_local == (address in ("169.254.0.1", "fe80::1"))
-    assert AddressAnswer((usable,), 60) == answered(line + address, line + usable, type_=type_)
+    assert answered(line + address, line + usable, type_=type_) == AddressAnswer((usable,), 60)

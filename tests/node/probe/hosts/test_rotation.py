@@ -20,7 +20,7 @@ def follow(answers):
 
 def test_changes_and_rollbacks_are_followed_at_once():
     answers = ["a", "b", "a", "", "a", "c", "c", "d"]
-    assert answers == follow(answers)
+    assert follow(answers) == answers
 
 
 @pytest.mark.parametrize(

@@ -165,7 +165,7 @@ def test_settings_and_pings_are_acknowledged():
     """RFC 9113 sections 6.5.3 and 6.7."""
     reader = GrpcReader()
     assert reader.feed(SETTINGS + PING + SETTINGS_ACK) is None
-    assert SETTINGS_ACK + bytes.fromhex("000008060100000000") + b"abcdefgh" == bytes(reader.replies)
+    assert bytes(reader.replies) == SETTINGS_ACK + bytes.fromhex("000008060100000000") + b"abcdefgh"
 
 
 @given(st.lists(st.binary(max_size=60), max_size=8))

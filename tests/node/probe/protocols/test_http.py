@@ -328,7 +328,7 @@ HOSTS = {
 def test_host_header_has_non_default_port(kind, port, host):
     """RFC 9110 section 7.2."""
     request = build_request(Check(kind, port), host).decode()
-    assert f"Host: {HOSTS[kind, port, host]}" == request.split("\r\n")[1]
+    assert request.split("\r\n")[1] == f"Host: {HOSTS[kind, port, host]}"
 
 
 def test_configured_host_header_is_used():
@@ -417,7 +417,7 @@ def test_body_size_is_limited():
         b"Transfer-Encoding: chunked\r\n\r\n" + chunked(body, []),
         b"Transfer-Encoding: chunked\r\n\r\n" + chunked(body, [1000] * 60),
     ):
-        assert (200, body[:BODY_BYTES_MAX]) == read(HEAD + data)
+        assert read(HEAD + data) == (200, body[:BODY_BYTES_MAX])
 
 
 def test_decompression_is_limited():
@@ -428,15 +428,16 @@ def test_decompression_is_limited():
         _, peak_bytes = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
-    assert (200, bytes(BODY_BYTES_MAX)) == result
+    assert result == (200, bytes(BODY_BYTES_MAX))
     assert peak_bytes < 10 * BODY_BYTES_MAX
 
 
 @given(st.lists(st.binary(max_size=100), min_size=1, max_size=3), st.integers(1, 30))
 def test_compressed_body_in_any_pieces(members, size):
     data = HEAD + b"Content-Encoding: gzip\r\n\r\n" + b"".join(map(gzip.compress, members))
-    assert (200, b"".join(members)) == read(
-        *(data[start : start + size] for start in range(0, len(data), size))
+    assert read(*(data[start : start + size] for start in range(0, len(data), size))) == (
+        200,
+        b"".join(members),
     )
 
 

@@ -93,7 +93,7 @@ def test_another_name_on_the_same_port_gets_no_secrets():
     check = Check("https", 443, **SECRETS)
     request = HttpRequest(check, "example.test", "Bearer t0ken")
     redirected = follow_redirect(request, 301, "https://www.example.test/", "192.0.2.1")
-    assert HttpRequest(Check("https", 443), "www.example.test") == redirected
+    assert redirected == HttpRequest(Check("https", 443), "www.example.test")
 
 
 def test_redirect_to_another_server_fails_with_advice(authority):
@@ -311,4 +311,4 @@ def test_dot_within_a_label_does_not_match_the_services_of_credentials():
     ],
 )
 def test_evidence_hides_the_parts_of_a_secret_path(path, location, shown):
-    assert shown == describe_location(location, Check("http", 80, path))
+    assert describe_location(location, Check("http", 80, path)) == shown

@@ -133,9 +133,9 @@ def test_closed_port_is_refused(address):
 def test_operating_system_errors(number, evidence, answered, tried):
     """Errors of this node are untried, those of the endpoint or the network are down."""
     failure = explain_os_error(OSError(number, os.strerror(number)), Progress())
-    assert evidence == str(failure)
-    assert answered == failure.answered
-    assert tried == failure.tried
+    assert str(failure) == evidence
+    assert failure.answered == answered
+    assert failure.tried == tried
 
 
 def test_connect_error_of_this_node_is_untried():

@@ -224,7 +224,7 @@ def test_expiry_warning_with_resumed_session(authority):
     async def script():
         return [(await bench.probe(warn_expiry_days=14)).warning for _ in range(3)]
 
-    assert [f"the certificate expires on {soon:%Y-%m-%d}"] * 3 == run_bench(bench, script)
+    assert run_bench(bench, script) == [f"the certificate expires on {soon:%Y-%m-%d}"] * 3
     assert bench.resumed == [False, True, True]
 
 

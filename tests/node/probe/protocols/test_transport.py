@@ -127,7 +127,7 @@ def test_no_callbacks_after_abort(connector, handler):
                 callbacks = list(protocol.callbacks)
                 transport.write(b"ignored")
                 await asyncio.sleep(0.01)
-                assert callbacks == protocol.callbacks
+                assert protocol.callbacks == callbacks
                 transport.abort()
             await eventually(lambda: server.open == 0)
             await eventually(lambda: descriptors() <= before)

@@ -85,8 +85,9 @@ def test_blank_owner_and_parentheses():
 def test_records_are_grouped_into_rrsets():
     """RFC 2181 section 5."""
     rrsets = parse("w A 192.0.2.2\nv A 192.0.2.9\nw A 192.0.2.1\nw A 192.0.2.2\n", ORIGIN, 5).rrsets
-    assert [(from_text("w.example.com"), 2), (from_text("v.example.com"), 1)] == [
-        (rrset.name, len(rrset.rdatas)) for rrset in rrsets
+    assert [(rrset.name, len(rrset.rdatas)) for rrset in rrsets] == [
+        (from_text("w.example.com"), 2),
+        (from_text("v.example.com"), 1),
     ]
 
 
@@ -118,7 +119,7 @@ def test_missing_included_file():
 def test_problem_in_included_file():
     with pytest.raises(BadZoneFile) as caught:
         parse("$INCLUDE more\n", ORIGIN, 5, file="main", include=lambda _: "\nx A no\n")
-    assert [ZoneFilePosition("more", 2)] == [each.place for each in caught.value.problems]
+    assert [each.place for each in caught.value.problems] == [ZoneFilePosition("more", 2)]
 
 
 @pytest.mark.parametrize(
@@ -132,7 +133,7 @@ def test_problem_in_included_file():
 )
 def test_missing_ttl(text, ttls):
     """RFC 2308 section 4: $TTL. Without it the SOA's last number, or the last TTL stated (RFC 1035 section 5.1)."""
-    assert ttls == [rrset.ttl for rrset in parse(text, ORIGIN, 5).rrsets]
+    assert [rrset.ttl for rrset in parse(text, ORIGIN, 5).rrsets] == ttls
 
 
 @pytest.mark.parametrize(
@@ -174,7 +175,7 @@ def test_missing_ttl(text, ttls):
 def test_warnings(line, records, warning):
     """For files that other servers accept."""
     text = f"a A 192.0.2.1\n{line}\n"
-    assert records == records_of(text)
+    assert records_of(text) == records
     result = parse(text, ORIGIN, 5).warnings
     assert result[0].place.line == 2
     assert warning in str(result[0])
@@ -212,7 +213,7 @@ def test_encodings():
     assert latin == (b"\6Z\xfcrich",)
     assert utf8 == (b"\7Z\xc3\xbcrich",)
     for encoding in ("utf-8-sig", "utf-16"):
-        assert text == open_text(text.encode(encoding)).read()
+        assert open_text(text.encode(encoding)).read() == text
 
 
 def test_soa_name_without_final_dot():
@@ -287,7 +288,7 @@ def test_parse_comment_and_disabled_rrset():
     rrset = make_rrset(from_text("w", ORIGIN), A, 5, rdatas)
     disabled = type(rrset)(rrset.name, A, 5, rrset.rdatas, comments="rack 4; [keys 1=ab]", disabled=True)
     text = type(rrset)(rrset.name, TXT, 5, (b"\x03a;b",), comments='say "hi"')
-    assert (disabled, text) == parse(format_zone_file([disabled, text], ORIGIN), ORIGIN, 77).rrsets
+    assert parse(format_zone_file([disabled, text], ORIGIN), ORIGIN, 77).rrsets == (disabled, text)
 
 
 def test_each_record_keeps_its_comment():
@@ -309,7 +310,7 @@ def test_long_comment_is_cut_with_a_warning():
 def test_partly_disabled_rrset():
     text = "$ORIGIN example.com.\nw 5 IN A 192.0.2.1\n; qdns-disabled: w 5 IN A 192.0.2.2\n"
     assert records_of(text) == ["w.example.com. 5 A 192.0.2.1"]
-    assert text == format_zone_file(parse(text, ORIGIN, 5).rrsets, ORIGIN)
+    assert format_zone_file(parse(text, ORIGIN, 5).rrsets, ORIGIN) == text
     assert "only one CNAME" in problems_of("w CNAME a\n; qdns-disabled: w CNAME b\n")[0][1]
 
 
@@ -331,7 +332,7 @@ def test_binary_labels_and_strings_round_trip(pairs):
         name = from_labels([label, *iter_labels(ORIGIN)])
         texts.setdefault(name, []).append(bytes([len(value)]) + value)
     rrsets = tuple(make_rrset(name, TXT, 5, rdatas) for name, rdatas in texts.items())
-    assert rrsets == parse(format_zone_file(rrsets, ORIGIN), ORIGIN, 5).rrsets
+    assert parse(format_zone_file(rrsets, ORIGIN), ORIGIN, 5).rrsets == rrsets
 
 
 def test_generate_too_many_records():
@@ -387,5 +388,5 @@ def test_comment_of_a_person_is_no_disabled_record(comment):
 )
 def test_dnsimple_exports_alias_as_comment(primary, other_line, has_alias):
     text = f"@ SOA {primary} admin 1 60 60 600 5\n; example.com. 60 IN ALIAS lb.example.net.\n{other_line}\n"
-    assert has_alias == ("example.com. 60 ALIAS lb.example.net." in records_of(text))
-    assert ([2] if has_alias else []) == [warning.place.line for warning in parse(text, ORIGIN, 5).warnings]
+    assert ("example.com. 60 ALIAS lb.example.net." in records_of(text)) == has_alias
+    assert [warning.place.line for warning in parse(text, ORIGIN, 5).warnings] == ([2] if has_alias else [])

@@ -25,7 +25,7 @@ from scripts.bench.support import failover_systems as systems
 from scripts.bench.support import harm
 from scripts.bench.support.commits import build_tree, export_commit
 from scripts.bench.support.visiting import VISIT_PERIOD_S, WARM_UP_S, ZONE, WebServer, fetch, resolve, run_qdns
-from tests.support.netns import why_not
+from tests.support.netns import namespace_problem
 
 SHORT_TTL_S = 5
 """The default TTL of a service."""
@@ -321,7 +321,7 @@ def run(arguments: argparse.Namespace) -> int:
     for program in ("curl", "unbound", "nginx", *(["named"] if has_harm else [])):
         if not shutil.which(program, path=f"{os.environ.get('PATH', '')}:/usr/sbin"):
             raise SystemExit(f"this benchmark needs {program}; install it")
-    if has_harm and (problem := why_not()):
+    if has_harm and (problem := namespace_problem()):
         raise SystemExit(f"{problem}; without them, use --tables failures")
 
     with tempfile.TemporaryDirectory(prefix="bench-visitors-") as folder:

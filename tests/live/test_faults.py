@@ -7,12 +7,12 @@ import pytest
 from scripts.build_native import compiler
 from tests.live.faults import FAULTS
 from tests.live.loaded_cluster import loaded_cluster
-from tests.support.netns import why_not
+from tests.support.netns import namespace_problem
 
 pytestmark = [
     pytest.mark.live,
     pytest.mark.safety,
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
 ]
 
 

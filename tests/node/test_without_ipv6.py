@@ -10,9 +10,9 @@ from node.daemon.settings import DevSettings, dev_settings
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.sockets import SelfCheck
 from tests.support.dns.zones import view, zones
-from tests.support.netns import Lab, why_not
+from tests.support.netns import Lab, namespace_problem
 
-pytestmark = pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}")
+pytestmark = pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}")
 
 
 @pytest.fixture(name="machine", autouse=True)

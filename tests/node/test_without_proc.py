@@ -12,7 +12,7 @@ import pytest
 from node.cli.errors import Failure
 from node.cli.machine import local_cluster
 from node.dns.worker import ipc, process, udp_workers
-from tests.support.netns import why_not
+from tests.support.netns import namespace_problem
 from tests.support.nodes import ask
 from tests.support.process import Process
 from tests.support.wait import wait_until
@@ -59,7 +59,7 @@ def test_nodes_are_not_started_in_the_background(tmp_path: Path) -> None:
 
 
 @pytest.mark.live
-@pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}")
+@pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}")
 def test_a_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A whole node, under a ``/proc`` that is empty, answers and takes changes."""
     hidden = ["unshare", "--mount", "sh", "-c", 'mount -t tmpfs none /proc && exec "$@"', "-"]

@@ -12,7 +12,7 @@ import tomli
 
 from node.dns.worker.process import read_state, send_signal
 from tests.support.documents import ROOT, titled
-from tests.support.netns import PREFIX, Lab, why_not
+from tests.support.netns import PREFIX, Lab, namespace_problem
 from tests.support.nodes import ENDPOINT, Nodes
 
 PAGE = ROOT / "docs" / "guides" / "anycast.md"
@@ -28,7 +28,7 @@ protocol kernel { ipv4 { export all; }; merge paths; }
 def missing() -> str | None:
     """Return why the recipe cannot run here, or None."""
     programs = [program for program in ("exabgp", "bird", "dig", "curl") if not shutil.which(program)]
-    return f"not installed: {', '.join(programs)}" if programs else why_not()
+    return f"not installed: {', '.join(programs)}" if programs else namespace_problem()
 
 
 class Anycast:

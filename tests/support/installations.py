@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.netns import Lab, why_not
+from tests.support.netns import Lab, namespace_problem
 from tests.support.nodes import ask
 from tests.support.wait import wait_until
 
@@ -27,7 +27,7 @@ def needs(program: str) -> pytest.MarkDecorator:
 
 def check_demo(qdns: list[str], folder: Path) -> None:
     """Run the README's demo with this command, in a network of its own. It must answer, and stop without error."""
-    if reason := why_not():
+    if reason := namespace_problem():
         pytest.skip(reason)
     lab = Lab(0)
     log = folder / "demo.log"

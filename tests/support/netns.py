@@ -16,7 +16,7 @@ PREFIX = "10.99"
 T = TypeVar("T")
 
 
-def why_not() -> str | None:
+def namespace_problem() -> str | None:
     """Return why network namespaces cannot be used here, or None."""
     if os.geteuid() != 0:
         return "network namespaces need root"

@@ -9,11 +9,14 @@ import pytest
 from tests.live.faults import dropped
 from tests.live.loaded_cluster import LoadedCluster, loaded_cluster
 from tests.support.browser import BROWSER_MARKS, page_of, sync_api
-from tests.support.netns import Lab, why_not
+from tests.support.netns import Lab, namespace_problem
 from tests.support.nodes import API_PORT, API_TOKEN, ENDPOINT
 from tests.support.wait import wait_until
 
-pytestmark = [*BROWSER_MARKS, pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}")]
+pytestmark = [
+    *BROWSER_MARKS,
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
+]
 SERVICE = "/services/www.example.org"
 PATIENCE_S = 60
 

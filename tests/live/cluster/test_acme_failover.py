@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 import requests
 
-from tests.support.netns import why_not
+from tests.support.netns import namespace_problem
 from tests.support.nodes import API_TOKEN, DNS_PORT, Nodes, three_nodes
 from tests.support.pebble import run_pebble
 from tests.support.wait import wait_until
@@ -23,7 +23,7 @@ CHALLENGE = "_acme-challenge.example.org"
 pytestmark = [
     pytest.mark.live,
     pytest.mark.safety,
-    pytest.mark.skipif(why_not() is not None, reason=why_not() or ""),
+    pytest.mark.skipif(namespace_problem() is not None, reason=namespace_problem() or ""),
     pytest.mark.skipif(
         not (shutil.which("lego") and shutil.which("pebble")), reason="lego or pebble is missing"
     ),

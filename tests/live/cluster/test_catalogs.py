@@ -28,7 +28,7 @@ from tests.support.catalog_secondaries import (
     serial_at,
 )
 from tests.support.documents import ROOT, blocks
-from tests.support.netns import Lab, why_not
+from tests.support.netns import Lab, namespace_problem
 from tests.support.nodes import API_PORT, API_TOKEN, Nodes, three_nodes
 from tests.support.servers import TSIG_NAME, TSIG_SECRET, Daemon, Knot, Named
 from tests.support.shell import user_shell
@@ -38,7 +38,7 @@ pytestmark = [
     pytest.mark.live,
     pytest.mark.safety,
     pytest.mark.xdist_group("catalogs"),
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
     pytest.mark.skipif(not ARE_INSTALLED, reason="named, knotd, nsd, pdns_server and sqlite3 are needed"),
 ]
 

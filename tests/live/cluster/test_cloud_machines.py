@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.netns import Lab, run_ip, why_not
+from tests.support.netns import Lab, namespace_problem, run_ip
 from tests.support.wait import wait_until
 
 pytestmark = [
     pytest.mark.live,
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
     pytest.mark.skipif(not (shutil.which("nft") and shutil.which("dig")), reason="it needs nft and dig"),
 ]
 

@@ -12,7 +12,7 @@ import pytest
 
 from raft.network.connection_manager import PENDING_CONNECTIONS_MAX
 from tests.live.cluster import flood
-from tests.support.netns import why_not
+from tests.support.netns import namespace_problem
 from tests.support.nodes import RAFT_PORT, Nodes, three_nodes
 from tests.support.wait import wait_until
 from tests.support.write_log import WriteLog, check
@@ -21,7 +21,7 @@ from tests.support.writers import Writers, threads
 pytestmark = [
     pytest.mark.live,
     pytest.mark.safety,
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
 ]
 
 WRITERS = 9

@@ -18,13 +18,13 @@ from tests.live.cluster.health_cluster import (
     HealthCluster,
     addresses,
 )
-from tests.support.netns import why_not
+from tests.support.netns import namespace_problem
 from tests.support.wait import wait_until
 
 pytestmark = [
     pytest.mark.live,
     pytest.mark.xdist_group("health"),
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
 ]
 
 ALL = set(addresses(WWW))

@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.netns import PREFIX, Lab, run_ip, why_not
+from tests.support.netns import PREFIX, Lab, namespace_problem, run_ip
 from tests.support.nodes import ENDPOINT, START_S, Nodes
 from tests.support.wait import wait_until
 
 pytestmark = [
     pytest.mark.live,
     pytest.mark.safety,
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
 ]
 NUMBERS = (1, 2, 3)
 

@@ -15,7 +15,7 @@ import pytest
 from tests.live.disks import SmallDisks
 from tests.live.loaded_cluster import DISK_BYTES
 from tests.support.browser import BROWSER_MARKS, CHROMIUM, sync_api
-from tests.support.netns import Lab, why_not
+from tests.support.netns import Lab, namespace_problem
 from tests.support.nodes import API_PORT, API_TOKEN, Nodes
 from tests.support.servers import WebServer
 from tests.support.wait import wait_until
@@ -23,7 +23,7 @@ from tests.support.wait import wait_until
 pytestmark = [
     *BROWSER_MARKS,
     pytest.mark.xdist_group("incidents"),
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
 ]
 
 FLAPPING = Lab.extra(1)

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.documents import ROOT, titled
-from tests.support.netns import Lab, why_not
+from tests.support.netns import Lab, namespace_problem
 from tests.support.nodes import API_TOKEN, Nodes, three_nodes
 from tests.support.shell import user_shell
 from tests.support.wait import wait_until
@@ -15,7 +15,7 @@ from tests.support.wait import wait_until
 pytestmark = [
     pytest.mark.live,
     pytest.mark.xdist_group("infrastructure"),
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
 ]
 PAGE = ROOT / "docs" / "reference" / "integrations.md"
 TOFU = ROOT / ".ci" / "tofu"

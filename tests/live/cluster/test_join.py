@@ -15,14 +15,14 @@ import tomli
 from node.cli.machine import local_cluster
 from node.config.toml import toml_document
 from tests.live.machines import Machines, create_cluster, roles, started_machines
-from tests.support.netns import Lab, run_ip, why_not
+from tests.support.netns import Lab, namespace_problem, run_ip
 from tests.support.nodes import ask
 from tests.support.wait import wait_until
 
 pytestmark = [
     pytest.mark.live,
     pytest.mark.safety,
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
 ]
 
 DIES_BEFORE_START = """

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.netns import Lab, why_not
+from tests.support.netns import Lab, namespace_problem
 from tests.support.nodes import Nodes, ask
 from tests.support.servers import Knot, Named, WebServer
 from tests.support.wait import wait_until
@@ -13,7 +13,7 @@ from tests.support.wait import wait_until
 pytestmark = [
     pytest.mark.live,
     pytest.mark.safety,
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
     pytest.mark.skipif(Knot.missing(), reason="knotd is not installed"),
     pytest.mark.skipif(Named.missing(), reason="named is not installed"),
 ]

@@ -15,14 +15,14 @@ import pytest
 import requests
 
 from tests.live.cluster.faulty_endpoints import Endpoint
-from tests.support.netns import Lab, why_not
+from tests.support.netns import Lab, namespace_problem
 from tests.support.nodes import START_S, Nodes
 from tests.support.wait import wait_until
 
 pytestmark = [
     pytest.mark.live,
     pytest.mark.safety,
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
 ]
 
 LIMIT_BYTES = 260_000_000

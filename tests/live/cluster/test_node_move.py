@@ -14,14 +14,14 @@ from typing import Any
 import pytest
 import requests
 
-from tests.support.netns import Lab, why_not
+from tests.support.netns import Lab, namespace_problem
 from tests.support.nodes import ask
 from tests.support.wait import wait_until
 
 pytestmark = [
     pytest.mark.live,
     pytest.mark.safety,
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
 ]
 
 ROOT = Path(__file__).parents[3]

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.netns import Lab, why_not
+from tests.support.netns import Lab, namespace_problem
 from tests.support.nodes import Nodes
 from tests.support.servers import WebServer
 from tests.support.wait import wait_until
@@ -16,7 +16,7 @@ from tests.support.wait import wait_until
 pytestmark = [
     pytest.mark.live,
     pytest.mark.safety,
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
 ]
 ONE = Lab.extra(1)
 TWO = Lab.extra(2)

@@ -9,14 +9,14 @@ import dns.message
 import dns.query
 import pytest
 
-from tests.support.netns import PREFIX, Lab, run_ip, why_not
+from tests.support.netns import PREFIX, Lab, namespace_problem, run_ip
 from tests.support.nodes import ENDPOINT, START_S, Nodes
 from tests.support.servers import Named
 from tests.support.wait import wait_until
 
 pytestmark = [
     pytest.mark.live,
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
     pytest.mark.skipif(Named.missing(), reason="named is not installed"),
 ]
 # Only public addresses get NOTIFY after a lookup. The lab has no route out.

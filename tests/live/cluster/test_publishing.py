@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 
 from tests.live.cluster.publishing import AnswerWatcher, PushCluster, random_change
-from tests.support.netns import why_not
+from tests.support.netns import namespace_problem
 from tests.support.servers import Knot, Named
 from tests.support.wait import wait_until
 
 pytestmark = [
     pytest.mark.live,
     pytest.mark.safety,
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
     pytest.mark.skipif(Knot.missing(), reason="knotd is not installed"),
     pytest.mark.skipif(Named.missing(), reason="named is not installed"),
 ]

@@ -18,7 +18,7 @@ import pytest
 
 from tests.live.cluster.secondaries import KINDS, Secondary
 from tests.support.dns.zone_transfers import KEYRING, ZONE, serial, transfer
-from tests.support.netns import Lab, why_not
+from tests.support.netns import Lab, namespace_problem
 from tests.support.nodes import DNS_PORT, Nodes, ask, three_nodes
 from tests.support.servers import TSIG_NAME, TSIG_SECRET
 from tests.support.wait import wait_until
@@ -27,7 +27,7 @@ pytestmark = [
     pytest.mark.live,
     pytest.mark.safety,
     pytest.mark.xdist_group("secondaries"),
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
     pytest.mark.skipif(any(kind.missing() for kind in KINDS), reason="named, knotd and nsd are needed"),
 ]
 

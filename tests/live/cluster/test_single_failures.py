@@ -11,14 +11,14 @@ from pathlib import Path
 import pytest
 
 from tests.live.cluster.faulty_endpoints import Endpoint
-from tests.support.netns import Lab, why_not
+from tests.support.netns import Lab, namespace_problem
 from tests.support.nodes import Nodes
 from tests.support.wait import wait_until
 
 pytestmark = [
     pytest.mark.live,
     pytest.mark.release,
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
 ]
 
 PATIENCE_S = 90.0

@@ -6,14 +6,14 @@ import pytest
 
 from tests.live.faults import SPARE_TERMS
 from tests.support.links import Link
-from tests.support.netns import why_not
+from tests.support.netns import namespace_problem
 from tests.support.nodes import Nodes, three_nodes
 from tests.support.wait import wait_until
 from tests.support.writers import Client, put_text
 
 pytestmark = [
     pytest.mark.live,
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
 ]
 WRITES = 50
 

@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from tests.support.netns import why_not
+from tests.support.netns import namespace_problem
 from tests.support.nodes import Nodes, three_nodes
 
 pytestmark = [
     pytest.mark.live,
     pytest.mark.safety,
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
 ]
 ZONES = 20
 """So many events of one entry."""

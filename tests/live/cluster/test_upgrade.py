@@ -42,7 +42,7 @@ from tests.live.failures.incident import Incident
 from tests.live.failures.scenario import VERSIONS_DISAGREE, common_tables
 from tests.live.failures.table import read_failures
 from tests.live.loaded_cluster import LoadedCluster
-from tests.support.netns import why_not
+from tests.support.netns import namespace_problem
 from tests.support.nodes import API_PORT, API_TOKEN, Nodes, three_nodes
 from tests.support.repository import ROOT
 from tests.support.wait import wait_until
@@ -53,7 +53,7 @@ pytestmark = [
     pytest.mark.live,
     pytest.mark.safety,
     pytest.mark.timeout(1500),
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
     pytest.mark.skipif(bool(validators.missing()), reason=f"not installed: {validators.missing()}"),
 ]
 

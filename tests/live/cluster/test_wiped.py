@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.netns import why_not
+from tests.support.netns import namespace_problem
 from tests.support.nodes import Nodes, three_nodes
 from tests.support.wait import wait_until
 from tests.support.write_log import PATIENCE_S, WriteLog, check
@@ -15,7 +15,7 @@ from tests.support.writers import Client, Writers, create_text
 pytestmark = [
     pytest.mark.live,
     pytest.mark.safety,
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
 ]
 
 WRITERS = 9

@@ -32,7 +32,7 @@ from tests.live.release import run
 from tests.support.deploy_files import COMPOSE, DEPLOY, KUBERNETES
 from tests.support.documents import QDNS, titled
 from tests.support.installations import CHECK_READER, needs
-from tests.support.netns import Lab, why_not
+from tests.support.netns import Lab, namespace_problem
 from tests.support.nodes import ask
 from tests.support.repository import ROOT
 from tests.support.wait import wait_until
@@ -86,7 +86,7 @@ def _storage(debian: Path) -> Iterator[Path]:
 @pytest.fixture(name="kubernetes", scope="module")
 def _kubernetes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Kubernetes]:
     """An API server on which the steps of the installation guide have run."""
-    if reason := why_not():
+    if reason := namespace_problem():
         pytest.skip(reason)
     if not (KUBERNETES_PROGRAMS.exists() and shutil.which("etcd")):
         pytest.skip("make check-release installs kube-apiserver and etcd")

@@ -17,7 +17,7 @@ from node.zone.dnssec.key_algorithms import P256, RSASHA256
 from tests.live.dnssec.old_servers import TEXT, bind, run
 from tests.live.dnssec.validators import Unbound, missing, write_zone
 from tests.live.loaded_cluster import Clocks
-from tests.support.netns import Lab, why_not
+from tests.support.netns import Lab, namespace_problem
 from tests.support.nodes import DNS_PORT, Nodes, ask, encryption_table, three_nodes
 from tests.support.servers import Named
 from tests.support.wait import wait_until
@@ -26,7 +26,7 @@ pytestmark = [
     pytest.mark.live,
     pytest.mark.safety,
     pytest.mark.xdist_group("dnssec"),
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
     pytest.mark.skipif(bool(missing()), reason=f"not installed: {', '.join(missing())}"),
 ]
 

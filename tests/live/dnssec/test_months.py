@@ -14,7 +14,7 @@ import pytest
 from node.state.apply.signing import PASS_STEPS
 from tests.live.dnssec.validators import Unbound, missing
 from tests.live.loaded_cluster import Clocks
-from tests.support.netns import Lab, why_not
+from tests.support.netns import Lab, namespace_problem
 from tests.support.nodes import DNS_PORT, Nodes, three_nodes
 from tests.support.wait import wait_until
 
@@ -27,7 +27,7 @@ pytestmark = [
     pytest.mark.safety,
     pytest.mark.timeout(600 + 10 * DAYS),
     pytest.mark.xdist_group("dnssec"),
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
     pytest.mark.skipif(bool(missing()), reason=f"not installed: {', '.join(missing())}"),
 ]
 

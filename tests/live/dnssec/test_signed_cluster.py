@@ -36,7 +36,7 @@ from tests.live.dnssec.validators import (
     zone_problems,
 )
 from tests.support.dns.zone_transfers import serial, transfer
-from tests.support.netns import Lab, why_not
+from tests.support.netns import Lab, namespace_problem
 from tests.support.nodes import API_PORT, API_TOKEN, DNS_PORT, ENDPOINT, Nodes, three_nodes
 from tests.support.servers import TSIG_NAME
 from tests.support.wait import wait_until
@@ -52,7 +52,7 @@ pytestmark = [
     pytest.mark.safety,
     pytest.mark.timeout(600 + CHANGES + 60 * MINUTES),
     pytest.mark.xdist_group("dnssec"),
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
     pytest.mark.skipif(bool(missing()), reason=f"not installed: {', '.join(missing())}"),
     pytest.mark.skipif(any(kind.missing() for kind in KINDS), reason="named, knotd and nsd are needed"),
 ]

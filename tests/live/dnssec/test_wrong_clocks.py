@@ -8,7 +8,7 @@ import pytest
 
 from tests.live.dnssec.validators import delv, missing, write_anchor
 from tests.live.loaded_cluster import Clocks
-from tests.support.netns import Lab, why_not
+from tests.support.netns import Lab, namespace_problem
 from tests.support.nodes import DNS_PORT, ENDPOINT, Nodes, encryption_table, three_nodes
 from tests.support.wait import wait_until
 
@@ -16,7 +16,7 @@ pytestmark = [
     pytest.mark.live,
     pytest.mark.safety,
     pytest.mark.xdist_group("dnssec"),
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
     pytest.mark.skipif(bool(missing()), reason=f"not installed: {', '.join(missing())}"),
 ]
 

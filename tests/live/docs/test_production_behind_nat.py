@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 
 from tests.support.documents import README, blocks
-from tests.support.netns import Lab, run_ip, why_not
+from tests.support.netns import Lab, namespace_problem, run_ip
 from tests.support.wait import wait_until
 
 pytestmark = [
     pytest.mark.live,
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
     pytest.mark.skipif(not all(map(shutil.which, ("nft", "dig", "curl"))), reason="it needs nft, dig and curl"),
 ]
 

@@ -13,7 +13,7 @@ import pytest
 
 from node.dns.sockets import ListenAddress, ListenFailed, open_pair
 from tests.support.documents import QDNS, ROOT, titled
-from tests.support.netns import Lab, why_not
+from tests.support.netns import Lab, namespace_problem
 from tests.support.nodes import ask
 from tests.support.process import Process
 from tests.support.shell import user_shell
@@ -28,7 +28,7 @@ ANSWER = {"192.0.2.53"}
 
 pytestmark = [
     pytest.mark.live,
-    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}"),
     pytest.mark.skipif(not UNPACKED.exists(), reason="needs systemd-resolved, which .ci/run unpacks"),
 ]
 

@@ -19,7 +19,7 @@ from tests.live.failures.incident import Incident
 from tests.live.failures.scenario import SCENARIOS, VERSIONS_DISAGREE, Scenario, Steps, common_tables
 from tests.live.failures.table import read_failures
 from tests.live.loaded_cluster import LoadedCluster, loaded_cluster
-from tests.support.netns import why_not
+from tests.support.netns import namespace_problem
 
 FAILURES = read_failures()
 del FAILURES[VERSIONS_DISAGREE]
@@ -108,7 +108,7 @@ def test_every_row_has_a_scenario_that_runs() -> None:
 
 @pytest.mark.live
 @pytest.mark.timeout(1500)
-@pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}")
+@pytest.mark.skipif(namespace_problem() is not None, reason=f"{namespace_problem()}")
 @pytest.mark.parametrize("failure", FAILURES)
 def test_dns_status_and_notification(outcomes: Outcomes, failure: str, request: pytest.FixtureRequest) -> None:
     scenario = SCENARIOS[failure]

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.support.netns import why_not
+from tests.support.netns import namespace_problem
 from tests.support.repository import ROOT
 
 
@@ -34,7 +34,7 @@ def test_only_failures_of_servers_cost_requests() -> None:
     reason="needs Unbound, curl, nginx and BIND",
 )
 def test_checks_do_no_harm_to_working_servers() -> None:
-    if problem := why_not():
+    if problem := namespace_problem():
         pytest.skip(problem)
     words = [sys.executable, "-m", "scripts.bench", "visitors", "--tables", "harm", "--seconds", "18"]
     done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, timeout=780, check=False)

@@ -29,7 +29,7 @@ from tests.live.loaded_cluster import WRITERS, LoadedCluster, loaded_cluster
 from tests.live.queries import Queries
 from tests.live.soak.faults import FAULTS, PATIENCE_S, RESTARTING_FAULTS, WATCHED, kill_machine, others
 from tests.live.soak.figures import Sample, compare_samples, folder_mb, read_machine
-from tests.support.netns import Lab, why_not
+from tests.support.netns import Lab, namespace_problem
 from tests.support.nodes import DNS_PORT, encryption_table
 from tests.support.wait import wait_until
 from tests.support.write_log import ZONE, check, wait_agree
@@ -258,7 +258,9 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=random.randrange(10_000))
     parser.add_argument("--fault", action="append", choices=FAULTS, help="only this fault; may be repeated")
     options = parser.parse_args()
-    if reason := why_not() or (not compiler() and "clocks are moved by a library that needs a C compiler"):
+    if reason := namespace_problem() or (
+        not compiler() and "clocks are moved by a library that needs a C compiler"
+    ):
         parser.error(reason)
     build(only_if_changed=True)
     folder = Path(tempfile.mkdtemp(prefix="qdns-soak-"))

@@ -19,6 +19,7 @@ import dns.exception
 import dns.rcode
 import dnslib
 
+from node.util.addresses import socket_family
 from node.zone.name import NAME_BYTES_MAX, Name, iter_labels
 from node.zone.rrset import dnspython_name
 
@@ -341,7 +342,7 @@ async def exchange_udp(message: bytes, server: ServerAddress, timeout_s: float, 
     ``hops`` limits how far an IPv4 datagram travels.
     """
     loop = asyncio.get_running_loop()
-    with socket.socket(socket.AF_INET6 if ":" in server[0] else socket.AF_INET, socket.SOCK_DGRAM) as sock:
+    with socket.socket(socket_family(server[0]), socket.SOCK_DGRAM) as sock:
         sock.setblocking(False)
         if hops:
             sock.setsockopt(socket.IPPROTO_IP, socket.IP_TTL, hops)

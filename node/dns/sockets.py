@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from node.util.addresses import allow_unassigned, is_assigned
+from node.util.addresses import allow_unassigned, is_assigned, socket_family
 from node.util.egress import is_own_address
 from node.zone.name import ROOT, Name
 from node.zone.rrset import SOA
@@ -156,7 +156,7 @@ def open_stream(address: ListenAddress) -> socket.socket:
 
 
 def _new_socket(address: ListenAddress, protocol: Literal["TCP", "UDP"]) -> socket.socket:
-    family = socket.AF_INET6 if ":" in address.host else socket.AF_INET
+    family = socket_family(address.host)
     kind, number = _KINDS[protocol]
     try:
         opened = socket.socket(family, kind, number)
@@ -322,7 +322,7 @@ async def _query_soa(address: str, zone: Name) -> None:
     host = _ANY.get(listen.host, listen.host)
     loop = asyncio.get_running_loop()
     query = secrets.token_bytes(2) + b"\0\0\0\1\0\0\0\0\0\0" + zone + SOA.to_bytes(2, "big") + b"\0\1"
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    family = socket_family(host)
     with socket.socket(family, socket.SOCK_DGRAM) as client:
         client.setblocking(False)
         await loop.sock_connect(client, (host, listen.port))

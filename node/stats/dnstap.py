@@ -13,6 +13,7 @@ from functools import lru_cache
 from typing import Literal
 
 from node.stats.memory import RECORD, Ring
+from node.util.addresses import socket_family
 
 CONTENT_TYPE = b"protobuf:dnstap.Dnstap"
 ACCEPT, START, STOP, READY, FINISH = range(1, 6)
@@ -157,7 +158,7 @@ class DnstapSender:
     def _connect(self, now_s: float) -> None:
         family = socket.AF_UNIX
         if not isinstance(self._address, str):
-            family = socket.AF_INET6 if ":" in self._address[0] else socket.AF_INET
+            family = socket_family(self._address[0])
         self._socket = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         self._stage, self._deadline_s = "connecting", now_s + HANDSHAKE_S

@@ -222,12 +222,17 @@ def parse_api_url(text: str, default_scheme: str | None = "http") -> str:
     return f"{parts.scheme}://{join(host, port)}"
 
 
+def socket_family(host: str) -> socket.AddressFamily:
+    """Return ``AF_INET6`` for an IPv6 address, and ``AF_INET`` for an IPv4 address or a host name."""
+    return socket.AF_INET6 if ":" in host else socket.AF_INET
+
+
 def is_assigned(address: str) -> bool:
     """Return whether this machine has an IP address now, or permits others with ``ip_nonlocal_bind``.
 
     An IPv6 address is not assigned during duplicate address detection.
     """
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    family = socket_family(address)
     try:
         with socket.socket(family, socket.SOCK_DGRAM) as trial:
             trial.bind((address, 0))

@@ -8,7 +8,7 @@ import struct
 from dataclasses import dataclass
 from pathlib import Path
 
-from node.util.addresses import allow_unassigned
+from node.util.addresses import allow_unassigned, socket_family
 
 UNIX = "unix:"
 DYNDNS_PATH = "/nic/update"
@@ -32,7 +32,7 @@ def open_listener(text: str) -> socket.socket:
 
 def _open_tcp_socket(host: str, port: int) -> socket.socket:
     """Bind and listen. Raises ``OSError``, also where the machine does not know the address family."""
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    family = socket_family(host)
     bound = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)  # asyncio sets TCP_NODELAY by it
     try:
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

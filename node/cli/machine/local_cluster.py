@@ -24,6 +24,7 @@ from node.cli.api_address import config_path, load_config, token
 from node.cli.errors import ConfigFailure, ExitCode, Failure
 from node.cli.machine.atomic_files import PRIVATE, NewFile, write_new
 from node.cli.machine.systemd import is_run_by_systemd
+from node.util.addresses import socket_family
 from node.util.regular_files import NotRegularFile, open_regular
 from node.util.text import format_seconds
 
@@ -517,7 +518,7 @@ def unavailable_addresses(name: str, listens: Sequence[tuple[str, str]]) -> Iter
     for protocol, address in listens:
         host, _, port = address.rpartition(":")
         host = host.strip("[]")
-        family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        family = socket_family(host)
         kind = socket.SOCK_DGRAM if protocol == "udp" else socket.SOCK_STREAM
         try:
             with socket.socket(family, kind) as trial:

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from node.dns.query import HEADER_BYTES
 from node.dns.sockets import ListenAddress
 from node.dns.tsig import SharedKey, is_signed_response, sign_request
+from node.util.addresses import socket_family
 
 _RESPONSE_BYTES_MAX = 4096
 _BUFFER_BYTES = 2 * 1024 * 1024
@@ -49,7 +50,7 @@ def _choose_source(family: int, server: ListenAddress, listen: Sequence[ListenAd
 
 
 def _pack(host: str) -> bytes:
-    return socket.inet_pton(socket.AF_INET6 if ":" in host else socket.AF_INET, host.partition("%")[0])
+    return socket.inet_pton(socket_family(host), host.partition("%")[0])
 
 
 class Requester:
@@ -72,7 +73,7 @@ class Requester:
     ) -> asyncio.Future[bytes | None]:
         """Send a message with a new ID. The result is its response; None after the timeout or a network error."""
         loop = asyncio.get_running_loop()
-        family = socket.AF_INET6 if ":" in server.host else socket.AF_INET
+        family = socket_family(server.host)
         address = _pack(server.host)
         while (request := (address, server.port, secrets.token_bytes(2))) in self._pending:
             pass  # draw IDs until one is not in use for this server

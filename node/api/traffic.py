@@ -117,7 +117,7 @@ async def ask_nodes(context: ApiContext, question: TrafficQuestion, *, asks_repl
         read_own_report(context, question), context.peers.ask(path, replicas if asks_replicas else ())
     )
     reports = [own]
-    errors = dict.fromkeys((*(member.name for member in state.members), *replicas), "it was not asked")
+    errors = dict.fromkeys((*state.voter_names, *replicas), "it was not asked")
     errors[context.node] = own.error
     for name, answer in answers.items():
         try:

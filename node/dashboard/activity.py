@@ -150,7 +150,7 @@ def _events_page(context: ApiContext, request: Request) -> Response:
         command=f"qdns event list --kind {quote(kind)}" if kind else "qdns event list --follow",
         events=event_rows(shown[: 2 * EVENTS_SHOWN], state),
         observations=OBSERVATIONS,
-        node_names=[member.name for member in state.members],
+        node_names=list(state.voter_names),
         older=older,
         left_out=max(0, len(shown) - 2 * EVENTS_SHOWN),
         kinds=sorted({event.kind for event in state.events.values()}),

@@ -304,7 +304,7 @@ def find_names(context: ApiContext, request: Request) -> set[str]:
     """
     state = context.state()
     names = {context.node, request.identity.name, *context.cluster.status().replica_names}
-    names.update(member.name for member in state.members)
+    names.update(state.voter_names)
     names.update(learner.member.name for learner in state.learners)
     names.update(token.name for token in context.file.tokens)
     names.update(state.users, state.tokens, state.receivers, state.sealed_receivers)

@@ -273,7 +273,7 @@ async def _overview(context: ApiContext, request: Request, test: ServiceTestRow 
             endpoint_fields=endpoint_fields(service),
             test=test,
             pushes=pushes,
-            voters=sorted(member.name for member in state.members),
+            voters=sorted(state.voter_names),
             drain_choices={
                 choice.address: label_with_address(choice.address, choice.name, choice.host)
                 for choice in row.endpoints
@@ -325,7 +325,7 @@ def _endpoints(
     shown: Sequence[EndpointRow],
     histories: Mapping[str, ProbeHistoryRow],
 ) -> list[Row]:
-    voters = sorted(member.name for member in context.state().members)
+    voters = sorted(context.state().voter_names)
     endpoints = []
     for endpoint in shown:
         votes = {vote.node: vote for vote in endpoint.votes}

@@ -177,7 +177,7 @@ class ZoneRestore:
 
     def _add_service(self, stored: ServiceState) -> None:
         fqdn = stored.service.fqdn
-        members = {member.name for member in self.state.members}
+        members = set(self.state.voter_names)
         endpoints = []
         for endpoint in stored.service.endpoints:
             if gone := ", ".join(name for name in endpoint.probe_from if name not in members):

@@ -357,7 +357,7 @@ def _service_metrics(services: Sequence[ServiceSummary]) -> Iterator[Metric]:
 
 def _host_metrics(state: State) -> Iterator[Metric]:
     counts = dict.fromkeys(get_args(HostStatus), 0)
-    outvoted = dict.fromkeys((member.name for member in state.members), 0)
+    outvoted = dict.fromkeys(state.voter_names, 0)
     unresolved = []
     for fqdn, name, host, _ in iter_hosts(state):
         counts[host_status(host)] += 1

@@ -109,7 +109,7 @@ def next_step(
     wall_ms: int,
 ) -> NotificationStep:
     """Return this node's next step for a receiver. ``now`` and the step's time are the event loop's seconds."""
-    members = tuple(member.name for member in state.members)
+    members = state.voter_names
     if node not in members:
         return NotificationStep("none", now)
     progress = state.receivers.get(schedule.receiver.name)

@@ -177,7 +177,7 @@ class ProbedEndpoints:
 
 
 def _voters_of(state: State) -> list[str]:
-    return sorted(member.name for member in state.members)
+    return sorted(state.voter_names)
 
 
 def _probe_inputs(stored: ServiceState) -> tuple[object, ...]:

@@ -198,7 +198,7 @@ class Pusher:
 
     def find_pushers(self) -> tuple[str, ...]:
         """Return the members that can push, as far as this node knows. Any thread may call it."""
-        members = tuple(member.name for member in self._state().members)
+        members = self._state().voter_names
         reachable = members if self._reachable is None else {self._node, *self._reachable()}
         return tuple(name for name in members if name in reachable)
 

@@ -131,7 +131,7 @@ def next_step(
     That time and ``now`` are in seconds of the event loop's clock. This also updates ``behind_since`` and
     ``delivered`` in the schedule.
     """
-    members = tuple(member.name for member in state.members)
+    members = state.voter_names
     delivery = state.deliveries.get(schedule.target.name, Delivery())
     if node not in members or delivery.paused or not zones_of(state, schedule.target):
         return "none", now

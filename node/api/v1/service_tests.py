@@ -110,7 +110,7 @@ async def run_trial(context: ApiContext, request: Request, trial: Trial) -> Serv
 
 async def run_on_voters(context: ApiContext, trial: Trial) -> list[NodeOutcomes]:
     """Run a trial that the caller has authorized, and return the outcomes in the order of the nodes' names."""
-    names = sorted(member.name for member in context.state().whole.members)
+    names = sorted(context.state().whole.voter_names)
     return await asyncio.gather(*(_run_on(context, name, trial) for name in names))
 
 

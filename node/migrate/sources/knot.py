@@ -94,7 +94,7 @@ class _Server:
 
     def _include(self, setting: Setting, folder: Path, depth: int) -> None:
         name = setting.values[0]
-        pattern = source.under(self.root, name) if name.startswith("/") else folder / name
+        pattern = source.locate(self.root, name, folder)
         # A missing folder may not have been copied, so it is reported even for a pattern.
         missing = [] if pattern.parent.exists() else [pattern]
         for path in source.find_included(pattern / "*" if pattern.is_dir() else pattern) or missing:
@@ -132,8 +132,8 @@ def _read_zone(server: _Server, name: str, settings: _Item) -> SourceZone | Skip
 
     file = _FORMATTER.sub(lambda match: _format(match, name), _value(settings, "file", "%s.zone"))
     folder = _value(settings, "storage", _STORAGE)
-    storage = source.under(server.root, folder) if folder.startswith("/") else server.folder / folder
-    path = source.under(server.root, file) if file.startswith("/") else storage / file
+    storage = source.locate(server.root, folder, server.folder)
+    path = source.locate(server.root, file, storage)
 
     try:
         if not path.exists() and not file.startswith("/") and (server.folder / file).exists():

@@ -54,11 +54,7 @@ class _Server:
                 self.zones.append(self.with_patterns(settings))
             elif head.key == "pattern":
                 self.patterns[_value(settings, "name")] = self.with_patterns(settings)
-        self.directory = self.locate(_value(self.settings, "zonesdir") or ".", self.folder)
-
-    def locate(self, name: str, folder: Path) -> Path:
-        """Return the path of a file; a relative one is in ``folder``."""
-        return source.under(self.root, name) if name.startswith("/") else folder / name
+        self.directory = source.locate(self.root, _value(self.settings, "zonesdir") or ".", self.folder)
 
     def with_patterns(self, settings: list[Setting]) -> list[Setting]:
         """Return the settings with those of the patterns that they include. Raises ``Failure``."""
@@ -88,7 +84,7 @@ class _Server:
             if setting.key != "include" or not setting.values:
                 yield setting
                 continue
-            pattern = self.locate(setting.values[0], self.folder)
+            pattern = source.locate(self.root, setting.values[0], self.folder)
             # A missing folder may not have been copied, so it is reported even for a pattern.
             missing = [] if pattern.parent.exists() and "{" not in pattern.name else [pattern]
             for included in source.find_included(pattern) or missing:
@@ -118,7 +114,9 @@ def read_nsd_conf(path: Path, options: SourceOptions) -> Found:
     server = _Server(path, options.root)
     yield from server.skipped
     given = _value(server.settings, "zonelistfile")
-    candidates = [server.locate(name, server.directory) for name in ([given] if given else _ZONE_LISTS)]
+    candidates = [
+        source.locate(server.root, name, server.directory) for name in ([given] if given else _ZONE_LISTS)
+    ]
     zone_list = next((candidate for candidate in candidates if candidate.is_file()), None)
     added = [] if zone_list is None or not server.patterns else list(_iter_added_zones(server, zone_list))
     if zone_list is None and server.patterns:
@@ -155,7 +153,7 @@ def _read_zone(server: _Server, name: str, settings: list[Setting]) -> SourceZon
     if not file:
         return Skipped(name, "it has no zone file: transfer it from the running server")
 
-    path = server.locate(file, server.directory)
+    path = source.locate(server.root, file, server.directory)
     try:
         text = server.files.read_zone_file(path)
     except OSError as error:

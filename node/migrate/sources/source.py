@@ -281,6 +281,11 @@ def under(root: Path | None, name: str) -> Path:
     return Path(name) if root is None else root / name.lstrip("/")
 
 
+def locate(root: Path | None, name: str, folder: Path) -> Path:
+    """Return the path of a file: an absolute one is below ``root``, a relative one in ``folder``."""
+    return under(root, name) if name.startswith("/") else folder / name
+
+
 _MATCHES_MAX = 200_000
 
 

@@ -102,6 +102,11 @@ class EndpointRow(Struct):
         """The address, with its host name if it has one."""
         return endpoint_label(self.address, self.host)
 
+    @property
+    def override_kind(self) -> OverrideKind | None:
+        """The kind of the override, if there is one."""
+        return self.override.kind if self.override else None
+
 
 class LookupRow(Struct):
     """What one node found for a host name."""
@@ -151,6 +156,11 @@ class ServiceSummary(Struct):
         rows = [row for row in self.endpoints if row.presence != "gone"]
         with_addresses = {row.host for row in rows}
         return [row for row in rows if row.address not in with_addresses]
+
+    @property
+    def failed_endpoints(self) -> list[EndpointRow]:
+        """The counted endpoints that are down and have no override."""
+        return [row for row in self.counted_endpoints if row.verdict == "down" and not row.override]
 
     @property
     def names(self) -> dict[str, str]:

@@ -65,7 +65,7 @@ def _failed_endpoints(problem: StatusProblem, service: ServiceSummary | None) ->
             for row in service.endpoints
             if problem.text.startswith(f"{service.fqdn} {labels[row.address]} is withdrawn")
         ]
-    return [row for row in service.counted_endpoints if row.verdict == "down" and not row.override]
+    return service.failed_endpoints
 
 
 def _summarize(

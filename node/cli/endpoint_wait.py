@@ -74,9 +74,7 @@ def _patience_s(service: ServiceRow) -> float:
 
 
 def _describe(endpoint: EndpointRow) -> str:
-    state = shown_state(
-        endpoint.verdict, endpoint.reason, endpoint.override.kind if endpoint.override else None
-    )
+    state = shown_state(endpoint.verdict, endpoint.reason, endpoint.override_kind)
     evidence = next((vote.evidence for vote in endpoint.votes if not vote.up and vote.evidence), "")
     return words_of(state).why + (f" ({evidence})" if evidence and endpoint.override is None else "")
 

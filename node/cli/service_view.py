@@ -274,7 +274,7 @@ def verdict(endpoint: EndpointRow, is_kept: Callable[[EndpointRow], bool]) -> st
 
 
 def _override_or_verdict(endpoint: EndpointRow) -> str:
-    return with_symbol(shown_state(endpoint.verdict, "", endpoint.override.kind if endpoint.override else None))
+    return with_symbol(shown_state(endpoint.verdict, "", endpoint.override_kind))
 
 
 def _until(row: OverrideRow | HoldRow | MaintenanceRow) -> str:

@@ -151,7 +151,7 @@ def verdict_summary(service: ServiceSummary) -> str:
         shown_state(
             endpoint.verdict,
             "unresolved" if endpoint.address in unresolved else endpoint.reason,
-            endpoint.override.kind if endpoint.override else None,
+            endpoint.override_kind,
         )
         for endpoint in rows
     )

@@ -17,7 +17,7 @@ from node.api.v1.status import compute_with_status
 from node.api_types.field_types import Row
 from node.api_types.problem_summary import SERVICE_FAILURES, count_running, merge_problems
 from node.api_types.problems import StatusProblem
-from node.api_types.services import EndpointRow, ServiceSummary
+from node.api_types.services import ServiceSummary
 from node.api_types.status import ClusterStatus
 from node.dashboard.badges import Badge, frozen_badge, health_badge
 from node.dashboard.layout import as_sentence, find_names, page, render_page, url_part
@@ -170,13 +170,9 @@ def _iter_banners(status: ClusterStatus, names: set[str]) -> Iterator[ProblemBan
         )
 
 
-def _failed_endpoints(service: ServiceSummary) -> list[EndpointRow]:
-    return [row for row in service.counted_endpoints if row.verdict == "down" and not row.override]
-
-
 def _describe_failure(problem: StatusProblem, service: ServiceSummary) -> tuple[str, str, str]:
     """Return what is down, what that means for the answers, and the most frequent cause."""
-    down = _failed_endpoints(service)
+    down = service.failed_endpoints
     votes = [vote for endpoint in down for vote in endpoint.votes if not vote.up]
     if not votes:  # such as a host name without an address
         return "", as_sentence(problem.text), ""

@@ -32,9 +32,7 @@ class EndpointSummary(NamedTuple):
 
 def summarize_endpoint(service: ServiceSummary, endpoint: EndpointRow) -> EndpointSummary:
     """Return a summary such as "Down", "HTTP 503", since when, and "kept in DNS"."""
-    state = shown_state(
-        endpoint.verdict, endpoint.reason, endpoint.override.kind if endpoint.override else None
-    )
+    state = shown_state(endpoint.verdict, endpoint.reason, endpoint.override_kind)
     _, badge, tone, _ = words_of(state)
     failures = [vote for vote in endpoint.votes if not vote.up]
     cause = Counter(vote.evidence for vote in failures).most_common(1)[0][0] if failures else ""

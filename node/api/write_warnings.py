@@ -80,7 +80,7 @@ def iter_write_warnings(state: State, command: Command) -> Iterator[str]:
     for step in command.steps if isinstance(command, BatchCommand) else (command,):
         if not isinstance(step, ChangeZone | StageImport):
             continue
-        for rrset in (change.rrset for change in step.changes if isinstance(change, PutRRset | AddRdatas)):
+        for rrset in _iter_written_rrsets(step):
             for text in _iter_rrset_warnings(state, step.zone, rrset):
                 yield f"{format_name(rrset.name)} {type_to_text(rrset.type)}: {text}"
 
@@ -365,10 +365,14 @@ def iter_wildcard_warnings(
             yield f"{format_name(fqdn)}: {describe_fallthrough(publisher, wildcard)}"
 
 
+def _iter_written_rrsets(step: ChangeZone | StageImport) -> Iterator[RRset]:
+    return (change.rrset for change in step.changes if isinstance(change, PutRRset | AddRdatas))
+
+
 def _iter_publishers_and_wildcards(state: State, step: Command) -> Iterator[tuple[Name, Name]]:
     """Yield zone and name of the services, ALIAS records and wildcards that a step of a command writes."""
     if isinstance(step, ChangeZone):
-        for rrset in (change.rrset for change in step.changes if isinstance(change, PutRRset | AddRdatas)):
+        for rrset in _iter_written_rrsets(step):
             if rrset.type == ALIAS or (
                 rrset.name.startswith(_WILDCARD_LABEL) and rrset.type in (A, AAAA, CNAME)
             ):

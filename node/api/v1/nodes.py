@@ -174,16 +174,21 @@ def _node_response(context: ApiContext, name: str, answers: Mapping[str, PeerAns
     raise Problem("not_found", f"{name} is not a node of this cluster", "qdns node list")
 
 
+def _changed_member(present: Member, *, api: str | None, site: str | None = None) -> Member:
+    """Return the member to propose, without its Raft address. None keeps the present value."""
+    return Member(
+        present.name,
+        api=api if api is not None else present.api,
+        site=site if site is not None else present.site,
+    )
+
+
 @Route("PUT", "/v1/nodes/{name}", "cluster:admin", NodeBody, returns=NodeAdded, query=(DRY_RUN,))
 async def put_node(context: ApiContext, request: Request) -> Response:
     """Add a node, or change its addresses."""
     body = read_model(NodeBody, request)
     present = _named_member(context.state(), request)
-    member = Member(
-        present.name,
-        api=body.api if body.api is not None else present.api,
-        site=body.site if body.site is not None else present.site,
-    )
+    member = _changed_member(present, api=body.api, site=body.site)
     role: Literal["learner", "replica"] = "replica" if body.role == "replica" else "learner"
     is_new = present not in context.state().all_members
     raft = read_raft_address(body.raft)
@@ -198,11 +203,7 @@ async def patch_node(context: ApiContext, request: Request) -> Response:
     """Change the addresses or site of a node."""
     body = read_model(NodeChange, request)
     present = _existing_member(context.state(), request)
-    member = Member(
-        present.name,
-        api=body.api if body.api is not None else present.api,
-        site=body.site if body.site is not None else present.site,
-    )
+    member = _changed_member(present, api=body.api, site=body.site)
     raft = read_raft_address(body.raft) if body.raft else present.raft
     if request.is_dry_run:
         text = (
@@ -242,7 +243,7 @@ async def replace_node(context: ApiContext, request: Request) -> Response:
     """Replace a node by one with an empty data directory."""
     body = read_model(ReplaceBody, request) if request.body else ReplaceBody()
     present = _named_member(context.state(), request)
-    member = Member(present.name, api=body.api if body.api is not None else present.api, site=present.site)
+    member = _changed_member(present, api=body.api)
     raft = read_raft_address(body.raft) if body.raft else ""
     if request.is_dry_run:
         return _preview(context, request, "would be replaced by a node with an empty data directory")

@@ -244,12 +244,17 @@ class KeyWrite:
         return EtcdProblem(keys.COMPARE_FAILED, f"[{self.form.prev_index} != {index}]")
 
 
+def _refuse_comparison(key: EtcdKey, form: Form) -> None:
+    """Raise ``EtcdProblem`` if a write to a directory has ``prevValue`` or ``prevIndex``."""
+    if form.prev_value is not None or form.prev_index is not None:
+        raise EtcdProblem(keys.NOT_FILE, f"{key}: a directory has no value to compare")
+
+
 def _put_directory(context: ApiContext, key: EtcdKey, form: Form) -> Proposal:
     """Create a directory, or renew its lease."""
     if key.name == ROOT and key.type is None:
         raise EtcdProblem(keys.ROOT_READ_ONLY, str(key))
-    if form.prev_value is not None or form.prev_index is not None:
-        raise EtcdProblem(keys.NOT_FILE, f"{key}: a directory has no value to compare")
+    _refuse_comparison(key, form)
     if key.type is not None:
         return _refresh_records(context, key, form)
     zone, create = _zone_for_write(context, key.name)
@@ -308,8 +313,7 @@ def _delete_directory(context: ApiContext, key: EtcdKey, form: Form, *, is_empty
 
     A zone's own SOA and NS records stay.
     """
-    if form.prev_value is not None or form.prev_index is not None:
-        raise EtcdProblem(keys.NOT_FILE, f"{key}: a directory has no value to compare")
+    _refuse_comparison(key, form)
     if not form.recursive and not (form.dir and is_empty):
         code = keys.DIR_NOT_EMPTY if form.dir else keys.NOT_FILE
         raise EtcdProblem(code, f"{key}: it holds other keys; recursive=true deletes them all")

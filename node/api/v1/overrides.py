@@ -408,7 +408,7 @@ def put_failover(context: ApiContext, request: Request) -> Proposal:
 
 def _find_failover_targets(stored: ServiceState, rows: dict[str, EndpointState], pattern: str) -> set[str]:
     """Return the keys of the rows that match. Raises ``Problem`` if there are none."""
-    if matching := {key for key in _matching_keys(stored, pattern) if key in rows}:
+    if matching := rows.keys() & _matching_keys(stored, pattern):
         return matching
 
     service = stored.service

@@ -18,8 +18,21 @@ static int check_output(struct mmsghdr *messages);
 #include "native.c"
 #include "capture.c"
 
-enum { TABLES_MAX = 16, ADDRESS_AT = 3, PACKET_AT = 19, STREAM_BYTES = 12 * 1024, ROWS = 2, NOW_S = 1900000000 };
-enum { SINGLE, SOCKET, OVER_TCP, OVER_TLS, ENTRY_POINTS };
+enum {
+    TABLES_MAX = 16,
+    ADDRESS_AT = 3,
+    PACKET_AT = 19,
+    STREAM_BYTES = 12 * 1024,
+    ROWS = 2,
+    NOW_S = 1900000000,
+};
+enum {
+    SINGLE,
+    SOCKET,
+    OVER_TCP,
+    OVER_TLS,
+    ENTRY_POINTS,
+};
 enum {
     IPV6 = 1,
     SUBNET = 2,

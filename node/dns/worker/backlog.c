@@ -3,23 +3,30 @@
 
 #include "native.h"
 
-enum { PLACES = 400, OPCODE_NOTIFY = 4, OPCODE_UPDATE = 5, TYPE_SOA = 6, TYPE_IXFR = 251, TYPE_AXFR = 252 };
+enum {
+    PLACES = 400,
+    NO_TICKET = 0,
+    TICKET_GENERATION_SHIFT = 16, /* a ticket has the generation above the flow */
+    HASHED_ADDRESS_BYTES = 8,     /* an IPv6 /64 counts as one sender */
+};
 
 static bool has_opt(const uint8_t *packet, int bytes, const struct question *q)
 {
-    return bytes - q->end >= OPT_BYTES && !memcmp(packet + q->end, "\0\0\x29", 3);
+    static const uint8_t name_and_type[] = {0, BYTES_BE16(TYPE_OPT)};
+    return bytes - q->end >= OPT_BYTES && !memcmp(packet + q->end, name_and_type, sizeof name_and_type);
 }
 
 static enum kind classify(const uint8_t *packet, int bytes, const struct question *q)
 {
-    if (!q || packet[q->end - 2] || packet[q->end - 1] != 1) {
+    if (!q || !EQUALS_BE16(packet, q->end - QCLASS_FROM_END, CLASS_IN)) {
         return KIND_OTHER;
     }
-    int opcode = packet[2] >> 3 & 15, additional = packet[10] << 8 | packet[11];
+    int opcode = (packet[HEADER_FLAGS1_AT] >> FLAGS1_OPCODE_SHIFT) & (FLAGS1_OPCODE_MASK >> FLAGS1_OPCODE_SHIFT),
+        additional = READ_BE16(packet, HEADER_ARCOUNT_AT);
     if (opcode == OPCODE_NOTIFY) {
         return KIND_NOTIFY;
     }
-    if (opcode) {
+    if (opcode != OPCODE_QUERY) {
         return opcode == OPCODE_UPDATE && additional ? KIND_UPDATE : KIND_OTHER;
     }
     if (q->type == TYPE_SOA || q->type == TYPE_IXFR || q->type == TYPE_AXFR) {
@@ -28,35 +35,45 @@ static enum kind classify(const uint8_t *packet, int bytes, const struct questio
     return additional > (int)has_opt(packet, bytes, q) ? KIND_SIGNED_QUERY : KIND_QUERY;
 }
 
-/* Return a ticket, or 0 if the datagram must be shed. `q` is NULL if it has no well-formed question. */
+/* Return a ticket, or NO_TICKET if the datagram must be shed. `q` is NULL if it has no well-formed question. */
 uint32_t admit(struct backlog *backlog, const uint8_t *packet, int bytes, const struct question *q, uint32_t zone,
                const uint8_t *address, int address_bytes)
 {
     uint32_t kind = classify(packet, bytes, q), address_hash = 0;
-    for (int i = 0; i < address_bytes && i < 8; i++) {
+    for (int i = 0; i < address_bytes && i < HASHED_ADDRESS_BYTES; i++) {
         address_hash = (address_hash * 31 + address[i]) % ADDRESS_GROUPS;
     }
     uint32_t flow = (kind * ZONE_GROUPS + zone % ZONE_GROUPS) * ADDRESS_GROUPS + address_hash;
     if (backlog->by_flow[flow] && backlog->by_flow[flow] + backlog->by_kind[kind] >= PLACES) {
-        return 0;
+        return NO_TICKET;
     }
     backlog->by_flow[flow]++;
     backlog->by_kind[kind]++;
-    return (uint32_t)backlog->generation << 16 | flow;
+    return (uint32_t)backlog->generation << TICKET_GENERATION_SHIFT | flow;
 }
 
 /* Turn a query into a truncated response; return its size. */
 int write_shed_response(uint8_t *packet, int bytes, const struct question *q)
 {
     bool adds_opt = has_opt(packet, bytes, q);
-    packet[2] = (uint8_t)(0x86 | (packet[2] & 1)); /* QR, AA, TC, and the query's RD */
-    packet[3] &= 0x10;
-    memset(packet + 6, 0, 5);
-    packet[11] = adds_opt;
+    packet[HEADER_FLAGS1_AT] = (uint8_t)(FLAGS1_QR | FLAGS1_AA | FLAGS1_TC | (packet[HEADER_FLAGS1_AT] & FLAGS1_RD));
+    packet[HEADER_FLAGS2_AT] &= FLAGS2_CD;
+    /* ANCOUNT, NSCOUNT and the high byte of ARCOUNT; then its low byte */
+    memset(packet + HEADER_ANCOUNT_AT, 0, HEADER_ARCOUNT_AT + 1 - HEADER_ANCOUNT_AT);
+    packet[HEADER_ARCOUNT_AT + 1] = adds_opt;
     if (!adds_opt) {
         return q->end;
     }
     uint8_t *opt = packet + q->end;
-    memcpy(opt + 3, (uint8_t[]){2, 0, 0, 0, opt[7] & 0x80, 0, 0, 0}, 8);
+    memcpy(opt + OPT_UDP_PAYLOAD_AT,
+           (uint8_t[]){
+               BYTES_BE16(UDP_PAYLOAD_MIN),
+               0, /* EXTENDED-RCODE */
+               0, /* VERSION */
+               opt[OPT_FLAGS1_AT] & OPT_FLAGS1_DO,
+               0,             /* the rest of Z */
+               BYTES_BE16(0), /* RDLEN */
+           },
+           OPT_BYTES - OPT_UDP_PAYLOAD_AT);
     return q->end + OPT_BYTES;
 }

@@ -46,25 +46,31 @@ enum {
 
 static struct reader readers[TABLES_MAX];
 static int tables;
-static uint64_t line[256], accounts[65536 * ROWS];
+static uint64_t line[256];
+static uint64_t accounts[65536 * ROWS];
 static const uint8_t secrets[2][16] = {{0}, {1}};
 static const struct network networks[] = {{{10}, 4, 7}, {{0x20, 0x01, 0x0d, 0xb8}, 16, 32}};
 static struct capture_memory *capture_memory;
 static const uint8_t *input;
 static size_t input_bytes;
-int fuzz_responses, fuzz_samples_wraps, fuzz_dnstap_wraps; /* for the test of this file */
+/* Counters for the test of this file. */
+int fuzz_responses;
+int fuzz_samples_wraps;
+int fuzz_dnstap_wraps;
 
 static void require(bool condition, const char *problem)
 {
     if (!condition) {
-        fprintf(stderr, "%s\n", problem), abort();
+        fprintf(stderr, "%s\n", problem);
+        abort();
     }
 }
 
 /* Return the end of a name, whose pointers must lead backwards. */
 static int skip_name(const uint8_t *message, int bytes, int at)
 {
-    int end = 0, length = 0;
+    int end = 0;
+    int length = 0;
     for (;;) {
         require(at < bytes, "a name is cut off");
         if (!message[at]) {
@@ -90,7 +96,8 @@ static int skip_name(const uint8_t *message, int bytes, int at)
 static void check_response(const uint8_t *message, int bytes)
 {
     require(bytes > HEADER_BYTES && bytes <= PACKET_BYTES_MAX && message[2] & 0x80, "this is no response");
-    int at = skip_name(message, bytes, HEADER_BYTES) + 4, records = 0;
+    int at = skip_name(message, bytes, HEADER_BYTES) + 4;
+    int records = 0;
     for (int i = 6; i < HEADER_BYTES; i += 2) {
         records += message[i] << 8 | message[i + 1];
     }
@@ -120,7 +127,8 @@ static int check_output(struct mmsghdr *messages)
 /* A file has the size of the table, the table, and pairs of offset and size of the padding of its blocks. */
 static void load_table(struct reader *r, FILE *file)
 {
-    uint64_t bytes, padding[2];
+    uint64_t bytes;
+    uint64_t padding[2];
     require(fread(&bytes, sizeof bytes, 1, file) == 1, "a table has no size");
     uint8_t *table = malloc(bytes);
     require(fread(table, bytes, 1, file) == 1, "a table is cut off");
@@ -130,7 +138,8 @@ static void load_table(struct reader *r, FILE *file)
     *r = (struct reader){.table = table, .line = line, .rows = ROWS, .ipv4_prefix = 23, .ipv6_prefix = 56};
     r->modulus = (1ull << 55) - 55;
     r->multiplier = 0x9E3779B97F4A7C15u;
-    r->exempt = r->forward = networks;
+    r->exempt = networks;
+    r->forward = networks;
     for (uint32_t places; (places = native_refresh(r)); r->zones_mask = places - 1) {
         r->zones = calloc(places, 4);
     }
@@ -139,7 +148,8 @@ static void load_table(struct reader *r, FILE *file)
 
 int LLVMFuzzerInitialize(int *argc, char ***argv)
 {
-    (void)argc, (void)argv;
+    (void)argc;
+    (void)argv;
     capture_memory = calloc(native_capture_size(1), 1);
     for (tables = 0; tables < TABLES_MAX; tables++) {
         char path[4096];
@@ -167,7 +177,8 @@ static void answer_single(struct reader *r, const uint8_t *address, int width)
 /* As a UDP worker does: the response overwrites the query. */
 static void answer_socket(struct reader *r, const uint8_t *address, int width)
 {
-    static struct mmsghdr received[BATCH], replies[BATCH];
+    static struct mmsghdr received[BATCH];
+    static struct mmsghdr replies[BATCH];
     uint8_t packet[PACKET_BYTES_MAX];
     uint64_t control[8];
     struct sockaddr_in ipv4 = {.sin_family = AF_INET};
@@ -191,7 +202,8 @@ static void answer_socket(struct reader *r, const uint8_t *address, int width)
 static void answer_stream(struct reader *r, const uint8_t *address, int width)
 {
     uint8_t out[STREAM_BYTES];
-    int written, read = native_answer_stream(r, input, (int)input_bytes, address, width, out, sizeof out, &written);
+    int written;
+    int read = native_answer_stream(r, input, (int)input_bytes, address, width, out, sizeof out, &written);
     require(read >= 0 && (size_t)read <= input_bytes, "more was answered than asked");
     for (int at = 0, bytes; at < written; at += 2 + bytes) {
         bytes = out[at] << 8 | out[at + 1];
@@ -205,7 +217,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t bytes)
         return 0;
     }
     struct reader *r = &readers[data[0] % tables];
-    int entry_point = data[1] % ENTRY_POINTS, policy = data[2], width = policy & IPV6 ? 16 : 4;
+    int entry_point = data[1] % ENTRY_POINTS;
+    int policy = data[2];
+    int width = policy & IPV6 ? 16 : 4;
     bool is_stream = entry_point >= OVER_TCP;
     r->options = (struct option_policy){.secrets = secrets, .now_s = NOW_S, .idle_tenths = 100};
     r->options.secret_count = policy & COOKIES ? 2 : 0;
@@ -225,8 +239,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t bytes)
     struct line_words *words = capture_memory->words;
     uint64_t bytes_to_end = 1 + data[ADDRESS_AT];
     capture_memory->dnstap_interval = 1;
-    words->samples.head = words->samples.tail = SAMPLES_BYTES - bytes_to_end;
-    words->dnstap.head = words->dnstap.tail = DNSTAP_BYTES - bytes_to_end;
+    words->samples.head = SAMPLES_BYTES - bytes_to_end;
+    words->samples.tail = words->samples.head;
+    words->dnstap.head = DNSTAP_BYTES - bytes_to_end;
+    words->dnstap.tail = words->dnstap.head;
     words->dnstap.tail += data[ADDRESS_AT + 1] == 255;
     r->capture = (struct capture){.memory = capture_memory};
     input = data + PACKET_AT;

@@ -21,8 +21,8 @@ static enum kind classify(const uint8_t *packet, int bytes, const struct questio
     if (!q || !EQUALS_BE16(packet, q->end - QCLASS_FROM_END, CLASS_IN)) {
         return KIND_OTHER;
     }
-    int opcode = (packet[HEADER_FLAGS1_AT] >> FLAGS1_OPCODE_SHIFT) & (FLAGS1_OPCODE_MASK >> FLAGS1_OPCODE_SHIFT),
-        additional = READ_BE16(packet, HEADER_ARCOUNT_AT);
+    int opcode = (packet[HEADER_FLAGS1_AT] >> FLAGS1_OPCODE_SHIFT) & (FLAGS1_OPCODE_MASK >> FLAGS1_OPCODE_SHIFT);
+    int additional = READ_BE16(packet, HEADER_ARCOUNT_AT);
     if (opcode == OPCODE_NOTIFY) {
         return KIND_NOTIFY;
     }
@@ -39,7 +39,8 @@ static enum kind classify(const uint8_t *packet, int bytes, const struct questio
 uint32_t admit(struct backlog *backlog, const uint8_t *packet, int bytes, const struct question *q, uint32_t zone,
                const uint8_t *address, int address_bytes)
 {
-    uint32_t kind = classify(packet, bytes, q), address_hash = 0;
+    uint32_t kind = classify(packet, bytes, q);
+    uint32_t address_hash = 0;
     for (int i = 0; i < address_bytes && i < HASHED_ADDRESS_BYTES; i++) {
         address_hash = (address_hash * 31 + address[i]) % ADDRESS_GROUPS;
     }

@@ -16,7 +16,7 @@ static bool has_opt(const uint8_t *packet, int bytes, const struct question *q)
     return bytes - q->end >= OPT_BYTES && !memcmp(packet + q->end, name_and_type, sizeof name_and_type);
 }
 
-static enum kind classify(const uint8_t *packet, int bytes, const struct question *q)
+static enum kind classify_message(const uint8_t *packet, int bytes, const struct question *q)
 {
     if (!q || !EQUALS_BE16(packet, q->end - QCLASS_FROM_END, CLASS_IN)) {
         return KIND_OTHER;
@@ -36,10 +36,10 @@ static enum kind classify(const uint8_t *packet, int bytes, const struct questio
 }
 
 /* Return a ticket, or NO_TICKET if the datagram must be shed. `q` is NULL if it has no well-formed question. */
-uint32_t admit(struct backlog *backlog, const uint8_t *packet, int bytes, const struct question *q, uint32_t zone,
-               const uint8_t *address, int address_bytes)
+uint32_t admit_datagram(struct backlog *backlog, const uint8_t *packet, int bytes, const struct question *q,
+                        uint32_t zone, const uint8_t *address, int address_bytes)
 {
-    uint32_t kind = classify(packet, bytes, q);
+    uint32_t kind = classify_message(packet, bytes, q);
     uint32_t address_hash = 0;
     for (int i = 0; i < address_bytes && i < HASHED_ADDRESS_BYTES; i++) {
         address_hash = (address_hash * 31 + address[i]) % ADDRESS_GROUPS;

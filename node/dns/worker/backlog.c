@@ -10,12 +10,18 @@ enum {
     HASHED_ADDRESS_BYTES = 8,     /* an IPv6 /64 counts as one sender */
 };
 
+/*
+ * Return whether an OPT record follows the question. If so, its first OPT_BYTES are within the packet.
+ *
+ * Bounds: `read_name_and_type` has checked that q->end <= bytes. This function checks the rest.
+ */
 static bool has_opt(const uint8_t *packet, int bytes, const struct question *q)
 {
     static const uint8_t name_and_type[] = {0, BYTES_BE16(TYPE_OPT)};
     return bytes - q->end >= OPT_BYTES && !memcmp(packet + q->end, name_and_type, sizeof name_and_type);
 }
 
+/* Bounds: those of `admit_datagram`. Without `q`, nothing is read. */
 static enum kind classify_message(const uint8_t *packet, int bytes, const struct question *q)
 {
     if (!q || !EQUALS_BE16(packet, q->end - QCLASS_FROM_END, CLASS_IN)) {
@@ -35,7 +41,11 @@ static enum kind classify_message(const uint8_t *packet, int bytes, const struct
     return additional > (int)has_opt(packet, bytes, q) ? KIND_SIGNED_QUERY : KIND_QUERY;
 }
 
-/* Return a ticket, or NO_TICKET if the datagram must be shed. `q` is NULL if it has no well-formed question. */
+/*
+ * Return a ticket, or NO_TICKET if the datagram must be shed. `q` is NULL if it has no well-formed question.
+ *
+ * Bounds: if `q` is given, `read_name_and_type` has checked that the header and the question are within `bytes`.
+ */
 uint32_t admit_datagram(struct backlog *backlog, const uint8_t *packet, int bytes, const struct question *q,
                         uint32_t zone, const uint8_t *address, int address_bytes)
 {
@@ -53,7 +63,12 @@ uint32_t admit_datagram(struct backlog *backlog, const uint8_t *packet, int byte
     return (uint32_t)backlog->generation << TICKET_GENERATION_SHIFT | flow;
 }
 
-/* Turn a query into a truncated response; return its size. */
+/*
+ * Turn a query into a truncated response; return its size.
+ *
+ * Bounds: `read_name_and_type` has checked that the header and the question are within `bytes`, and `has_opt` checks
+ * the OPT record. So the response is never longer than the query.
+ */
 int write_shed_response(uint8_t *packet, int bytes, const struct question *q)
 {
     bool adds_opt = has_opt(packet, bytes, q);

@@ -168,8 +168,7 @@ def describe_servers(confirmation: Confirmation) -> str:
     confirmed = confirmation.confirmed
     parts = [pluralize(len(confirmed.nodes), "node")]
     if confirmed.secondaries:
-        count = len(confirmed.secondaries)
-        parts.append("1 secondary" if count == 1 else f"{count} secondaries")
+        parts.append(pluralize(len(confirmed.secondaries), "secondary", "secondaries"))
     if confirmed.push_targets:
         parts.append(pluralize(len(confirmed.push_targets), "push target"))
     return f"{', '.join(parts[:-1])} and {parts[-1]}" if len(parts) > 1 else parts[0]

@@ -294,9 +294,8 @@ def _write_kdig(row: Json, out: Printer) -> None:
     lines = row["answer"] or row["authority"]
     if not row["answer"]:
         out.line(";; no records" + ("; authority:" if lines else ""))
-    if lines:
-        for text in table_lines(lines, RECORD_COLUMNS, out.terminal, headers=False):
-            out.write(text)
+    for text in table_lines(lines, RECORD_COLUMNS, out.terminal, headers=False):
+        out.write(text)
 
 
 def _compare(session: Session, rows: list[Json], zone: str | None) -> int:

@@ -6,7 +6,7 @@ from itertools import chain, takewhile
 from node.api.write_warnings import iter_changed_rrsets, readable_zones
 from node.state.event_values import format_some
 from node.state.model.class_types import ChangeClassRRset
-from node.state.model.command import BatchCommand, Command
+from node.state.model.command import Command, steps_of
 from node.state.model.command_types import AddRdatas, PutRRset
 from node.state.state import State, ZoneView
 from node.util.cancellation import raise_if_cancelled, until_cancelled
@@ -43,7 +43,7 @@ def iter_hidden_name_warnings(
 
 def _iter_class_rrsets(command: Command) -> Iterator[tuple[Name, Name, int]]:
     """Yield zone, name and type of the RRsets to which a command writes records for a client class."""
-    for step in command.steps if isinstance(command, BatchCommand) else (command,):
+    for step in steps_of(command):
         if isinstance(step, ChangeClassRRset):
             yield from (step.key[:3] for change in step.changes if isinstance(change, PutRRset | AddRdatas))
 

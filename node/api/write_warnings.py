@@ -15,7 +15,6 @@ from node.state.draft import KEY_TTL
 from node.state.endpoints import current_selection, describe_replacement, effective_overrides, endpoint_names
 from node.state.event_values import format_some
 from node.state.model.command import (
-    BatchCommand,
     ChangeZone,
     Command,
     DeleteEndpoint,
@@ -25,6 +24,7 @@ from node.state.model.command import (
     PutZone,
     StageImport,
     named_services,
+    steps_of,
 )
 from node.state.model.command_types import (
     AddRdatas,
@@ -77,7 +77,7 @@ _NO_UNDO_REASONS = {
 
 def iter_write_warnings(state: State, command: Command) -> Iterator[str]:
     """Yield the warnings about the RRsets of an applied command."""
-    for step in command.steps if isinstance(command, BatchCommand) else (command,):
+    for step in steps_of(command):
         if not isinstance(step, ChangeZone | StageImport):
             continue
         for rrset in _iter_written_rrsets(step):
@@ -122,7 +122,7 @@ def _has_address(zone: Zone, name: Name) -> bool:
 
 def iter_changed_rrsets(zones: Mapping[Name, Zone], command: Command) -> Iterator[tuple[Name, Name, int]]:
     """Yield zone, name and type of the RRsets that a command writes or deletes."""
-    for step in command.steps if isinstance(command, BatchCommand) else (command,):
+    for step in steps_of(command):
         if isinstance(step, ChangeZone | StageImport):
             for change in step.changes:
                 place = change if isinstance(change, DeleteRRset) else change.rrset
@@ -141,7 +141,7 @@ def iter_service_warnings(state: State, command: Command, index: int) -> Iterato
     if not services:
         return
 
-    steps = command.steps if isinstance(command, BatchCommand) else (command,)
+    steps = steps_of(command)
     yield from _iter_definition_warnings(state, steps)
     for step in steps:
         if isinstance(step, SetOverrides | ClearOverrides):
@@ -250,7 +250,7 @@ def iter_load_warnings(state: State, command: Command) -> Iterator[str]:
 
     ``state`` is what the client may read, so that it learns nothing of the services of others.
     """
-    steps = command.steps if isinstance(command, BatchCommand) else (command,)
+    steps = steps_of(command)
     fqdns = [fqdn for fqdn in _find_redefined(steps) if fqdn in state.services]
     if fqdns and (text := describe_probe_load(state, fqdns)):
         yield text
@@ -302,7 +302,7 @@ def iter_drill_warnings(state: State, command: Command) -> Iterator[str]:
     A drain takes endpoints out of the count for ``fail_open``, so its dry run can look better than a real outage.
     """
     drained: dict[Name, set[str]] = {}
-    for step in command.steps if isinstance(command, BatchCommand) else (command,):
+    for step in steps_of(command):
         if isinstance(step, SetOverrides) and step.kind == "drain":
             for key in step.endpoints:
                 drained.setdefault(key.fqdn, set()).add(key.address)
@@ -339,7 +339,7 @@ def iter_wildcard_warnings(
 
     There is a warning for each such service or ALIAS of the command, which must have been applied already.
     """
-    steps = command.steps if isinstance(command, BatchCommand) else (command,)
+    steps = steps_of(command)
     written = {zone_and_name for step in steps for zone_and_name in _iter_publishers_and_wildcards(state, step)}
     if not written:
         return

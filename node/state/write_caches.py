@@ -12,7 +12,7 @@ from node.health.selection import record_of
 from node.state.exposure import find_bypasses, find_earlier_redirections, server_bytes
 from node.state.former_records import CACHED_S_MAX
 from node.state.model.class_types import ChangeClassRRset
-from node.state.model.command import BatchCommand, ChangeZone, Command, CommitImport, DeleteEndpoint
+from node.state.model.command import ChangeZone, Command, CommitImport, DeleteEndpoint, steps_of
 from node.state.model.command_types import DeleteRRset, EndpointKey, SetOverrides
 from node.state.state import (
     FormerRecord,
@@ -67,7 +67,7 @@ def find_scope(
     scope = WriteScope(index, has_secondaries)
     has_other_steps = False
     for command in commands:
-        for step in command.steps if isinstance(command, BatchCommand) else (command,):
+        for step in steps_of(command):
             scope.zones.update(step.own_zones())
             for fqdn in step.own_services():
                 scope.add(fqdn, ANY)

@@ -19,7 +19,7 @@ from node.health.check import Check
 from node.health.service import Endpoint, Service, redefined_endpoints
 from node.state.apply.sealed_tables import TSIG_KEY
 from node.state.apply.tokens import TOKEN
-from node.state.model.command import BatchCommand, Command, DeleteService, PutEndpoint, PutService
+from node.state.model.command import Command, DeleteService, PutEndpoint, PutService, steps_of
 from node.state.model.command_types import AddUserToken, ApiToken, Put, PutUser, SealedTable
 from node.state.state import State
 from node.zone.grant import Grant
@@ -63,7 +63,7 @@ def _require_harmless_rights(context: ApiContext, command: Command, state: State
 def _read_given_rights(context: ApiContext, command: Command, state: State) -> AddressRights:
     clients: list[tuple[str, ...]] = []
     grants: list[Grant] = []
-    for step in command.steps if isinstance(command, BatchCommand) else (command,):
+    for step in steps_of(command):
         if isinstance(step, PutUser):
             clients.append(step.scopes or ())
         elif isinstance(step, AddUserToken):
@@ -105,7 +105,7 @@ def _iter_new_probes(command: Command, state: State) -> Iterator[tuple[Service, 
         stored = state.services.get(fqdn)
         return changed.get(fqdn, None if stored is None else stored.service)
 
-    for step in command.steps if isinstance(command, BatchCommand) else (command,):
+    for step in steps_of(command):
         if isinstance(step, DeleteService):
             changed[step.fqdn] = None
         elif isinstance(step, PutService):

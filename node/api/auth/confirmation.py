@@ -29,7 +29,7 @@ from node.api.http.problem_details import ConfirmationMethod, Unconfirmed
 from node.state.all_kinds import KINDS
 from node.state.apply.tokens import TOKEN
 from node.state.apply.users import USER
-from node.state.model.command import BatchCommand, Command, CommitImport
+from node.state.model.command import Command, CommitImport, steps_of
 from node.state.model.command_types import Delete, Put
 from node.state.state import State, UserState
 
@@ -46,7 +46,7 @@ def gives_access(context: ApiContext, identity: Identity, command: Command) -> b
     # Such a probe keeps running after the session, and could send a node's secrets to an address of a thief.
     if identity.has_scope("cluster:admin") and has_privileged_probe(context, command, state):
         return True
-    steps = command.steps if isinstance(command, BatchCommand) else (command,)
+    steps = steps_of(command)
     deletions = [step for step in steps if isinstance(step, Delete) and step.kind in (TOKEN.name, USER.name)]
     deleted = {KINDS[step.kind].decode_key(step.key) for step in deletions}
     if deleted and not context.file.tokens and deleted >= {*state.tokens, *state.users}:

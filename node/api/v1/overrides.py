@@ -35,7 +35,7 @@ from node.state.endpoints import (
     unhealthy_keys,
 )
 from node.state.event_values import format_some
-from node.state.model.command import BatchCommand, Command
+from node.state.model.command import Command, steps_of
 from node.state.model.command_types import ClearOverrides, EndHolds, EndpointKey, SetMaintenance, SetOverrides
 from node.state.state import Accepted, EndpointState, ServiceState, State, addresses_of, find_service_targets
 from node.util.cancellation import until_cancelled
@@ -563,7 +563,7 @@ def find_unready(state: State, commands: Sequence[Command]) -> dict[str, str]:
     """Return the endpoints that these commands put back but that are not up, like ``Confirmation.unconfirmed``."""
     steps: list[Command] = []
     for command in commands:
-        steps += command.steps if isinstance(command, BatchCommand) else (command,)
+        steps += steps_of(command)
     keys = (key for step in steps if isinstance(step, ClearOverrides) for key in step.endpoints)
     return {
         f"endpoint {format_name(key.fqdn)}/{key.address}": "it is not up yet"

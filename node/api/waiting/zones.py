@@ -8,7 +8,7 @@ from node.api.http.http_types import Request
 from node.api.http.names import read_name
 from node.push.desired_rrsets import zones_of
 from node.state.apply.push_targets import TARGET
-from node.state.model.command import BatchCommand, Command
+from node.state.model.command import Command, steps_of
 from node.state.model.command_types import ControlPush, Put, Target
 from node.state.state import State, find_publisher, get_publisher, iter_events_after
 from node.zone.name import BadName, Name, from_text, iter_ancestors
@@ -31,7 +31,7 @@ def written_zones(state: State, request: Request) -> set[Name]:
 
 
 def _iter_named_zones(state: State, command: Command) -> Iterator[Name]:
-    for step in command.steps if isinstance(command, BatchCommand) else (command,):
+    for step in steps_of(command):
         yield from step.own_zones()
         for fqdn in step.own_services():
             yield from _iter_zone_of(state, fqdn)

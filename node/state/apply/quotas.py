@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from node.state.draft import Draft, services_in
 from node.state.endpoints import count_endpoints
 from node.state.kinds import Edit, Kind, store
-from node.state.model.command import BatchCommand
+from node.state.model.command import steps_of
 from node.state.model.command_types import SignZone
 from node.state.model.quota_types import DEFAULTS, LIMIT_MAX, Quota
 from node.state.quota_limits import zone_limits
@@ -280,7 +280,7 @@ def _refuse_large_signing(draft: Draft) -> Refused | None:
     before = draft.base
     after = draft.state
     command = draft.entry.command
-    steps = command.steps if isinstance(command, BatchCommand) else (command,)
+    steps = steps_of(command)
     for name in sorted({step.zone for step in steps if isinstance(step, SignZone)}):
         state = before if name in before.zones else after
         zone = state.zones.get(name)

@@ -489,10 +489,14 @@ class BatchCommand(BaseCommand, frozen=True, tag="batch"):
         return msgspec.structs.replace(self, steps=tuple(step.from_limited_client() for step in self.steps))
 
 
+def steps_of(command: BaseCommand) -> tuple[BaseCommand, ...]:
+    """Return the steps of a batch, or any other command as the only step."""
+    return command.steps if isinstance(command, BatchCommand) else (command,)
+
+
 def named_services(command: BaseCommand) -> set[Name]:
     """Return the services that a command, or any step of a batch, is for."""
-    steps = command.steps if isinstance(command, BatchCommand) else (command,)
-    return {fqdn for step in steps for fqdn in step.own_services()}
+    return {fqdn for step in steps_of(command) for fqdn in step.own_services()}
 
 
 if TYPE_CHECKING:

@@ -9,6 +9,8 @@ from typing import Any
 
 import pytest
 
+from node.cli import api_address
+from node.cli.commands import cert
 from tests.node.cli.fake import FakeNode, Serve, scene
 from tests.support.cli.fixtures import (
     fixture_cluster,
@@ -23,6 +25,15 @@ __all__ = ["fixture_cluster", "fixture_fixed_environment", "fixture_qdns", "fixt
 @pytest.fixture(autouse=True)
 def _use_fixed_environment(fixed_environment: None) -> None:
     """The output of a command must not depend on when or where its test runs."""
+
+
+@pytest.fixture(autouse=True)
+def _hide_installed_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep commands away from a real /etc/quorumdns, whose certificates ``qdns cert renew`` would replace."""
+    is_file = os.path.isfile
+    installed = api_address.SEARCH[1]
+    monkeypatch.setattr(os.path, "isfile", lambda path: path != installed and is_file(path))
+    monkeypatch.setattr(cert, "HOME", Path("/nonexistent"))
 
 
 @pytest.fixture(name="serve")

@@ -10,7 +10,7 @@ from raft.formats import FORMAT
 from tests.support.repository import ROOT, list_tags, run_git
 from tests.support.source_tree import copy_working_tree, edit, set_formats
 
-CANDIDATE_COMMIT = "0e92ee8fdd4295a0b1da826989d946b2848389e1"
+CANDIDATE_COMMIT = "c926c6bd92b2be02ad275743aaa01a958642ec49"
 """The commit that stands for the release candidate in upgrades, until a release has a tag."""
 NEXT_VERSION = "99.0.0"
 NEXT_FORMAT = FORMAT + 1

@@ -118,12 +118,21 @@ class Oracle:
     def _is_all_down(self, name: str) -> bool:
         pool = self._world.pools[name]
         if pool.maintenance_until_ms:
-            return pool.is_frozen_down
+            return pool.is_reported_down
         given = {record.value for record in self._in_zone(name)}
         if not pool.is_checked and given.difference(self.conditions(name), pool.service.fallback_keys):
             return False  # a deleted name has kept its addresses, and without a check they count as up
         conditions = set(self.conditions(name).values())
-        return conditions.isdisjoint(GOOD) and (Condition.DOWN in conditions or self._has_only_dead_names(name))
+        # Whether a dead new address counts depends on its past: its verdict may be from before the end of a drain.
+        has_failed = Condition.DOWN in conditions or (
+            pool.is_reported_down and self._has_dead_new_address(name)
+        )
+        return conditions.isdisjoint(GOOD) and (has_failed or self._has_only_dead_names(name))
+
+    def _has_dead_new_address(self, name: str) -> bool:
+        targets = self._world.pools[name].targets
+        new = [key for key, condition in self.conditions(name).items() if condition is Condition.NEW]
+        return any(targets[key].is_up is False for key in new)
 
     def is_down_for_ipv4(self, name: str) -> bool:
         """Return whether a service has or had a dead IPv4 address, and no good one in DNS apart from its fallback."""

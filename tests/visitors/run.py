@@ -148,7 +148,7 @@ class Run:
             pool.proven = (pool.proven | proven).intersection(pool.keys)
             pool.targets = targets
             pool.is_created = False
-            pool.is_frozen_down = stored.is_down
+            pool.is_reported_down = stored.is_down
             pool.is_in_ipv4_outage = stored.is_only_ipv4_down
             pool.keepers = {key for key, host in stored.hosts.items() if host.addresses}
             pool.dead_hosts -= pool.keepers

@@ -82,8 +82,8 @@ class Pool:
     """Whether it was created by the last entry."""
     maintenance_until_ms: int = 0
     """0 outside maintenance."""
-    is_frozen_down: bool = False
-    """During maintenance: whether the status says that it is down. Services that follow it go by that."""
+    is_reported_down: bool = False
+    """Whether the status says that it is down. During maintenance, services that follow it go by that."""
     is_in_ipv4_outage: bool = False
     """Whether the status says that it is down for IPv4. Beside drained or new addresses, that depends on its past."""
 

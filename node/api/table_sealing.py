@@ -17,11 +17,11 @@ from node.notify.chat import has_several_targets, is_supported
 from node.notify.settings import Chat, receiver_of
 from node.state.apply.push_targets import TARGET
 from node.state.apply.sealed_tables import ABOUT_CHARACTERS_MAX
-from node.state.model.command import format_of
 from node.state.model.command_types import SealedKind, SealedTable, Target, purpose
 from node.state.state import State
 from node.util.decoded_data import InvalidData
 from node.util.fields import keys_of
+from node.util.since import needed_format
 from node.zone.dnssec.keys import CannotDecrypt, Keyring
 
 _ADDRESS_CHARACTERS_MAX = 200
@@ -52,7 +52,7 @@ def seal_table(keyring: Keyring, kind: SealedKind, data: Mapping[str, Any]) -> S
     except SecretError:
         raise invalid_body([_SECRET_FAULTS[data.get("type", kind)]]) from None
     # The previous version cannot use a table with a key that it does not know, even one that has its default.
-    needed = format_of(table)
+    needed = needed_format(table)
     keys = keys_of(type(table))
     known = {name: value for name, value in data.items() if keys[name].key.since <= needed}
     sealed = _encrypt(keyring, kind, table.name, purpose(kind, table.name), msgspec.json.encode(known), about)

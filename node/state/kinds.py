@@ -22,11 +22,12 @@ from node.state.apply.zones import check_index
 from node.state.changes.plan_difference import PlanDifference, change_word, make_difference
 from node.state.draft import Draft
 from node.state.event_values import describe_changes
-from node.state.model.command import Step, decode_as, format_of
+from node.state.model.command import Step, decode_as
 from node.state.model.command_base import length_problem
 from node.state.model.command_types import Delete, Put, Row
 from node.state.state import TABLES, Refused, Result, State
 from node.util import stable_msgpack
+from node.util.since import needed_format
 from node.zone.name import Name, format_name, to_text
 from raft.formats import FORMAT
 
@@ -253,7 +254,7 @@ class Kind(BaseKind[S]):
 
     def put(self, spec: S, if_index: int | None = None, *, force: bool = False) -> Put:
         """Return the command that creates or replaces an object."""
-        return Put(self.name, _encode(spec), if_index, force, max(self.since, format_of(spec)))
+        return Put(self.name, _encode(spec), if_index, force, max(self.since, needed_format(spec)))
 
     def delete(self, key: Any, if_index: int | None = None, *, force: bool = False) -> Delete:
         """Return the command that deletes an object."""

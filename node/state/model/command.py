@@ -555,11 +555,6 @@ _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(Entry)
 
 
-def format_of(content: msgspec.Struct) -> int:
-    """Return the format that the cluster must have for an entry, a command or a part of one."""
-    return 1 if FORMAT == 1 else needed_format(content)  # nothing has a ``since`` while there is one format
-
-
 def decode_as(data: bytes | msgspec.Raw, type_: type[T], format_: int) -> T:
     """Decode msgpack that an entry brings, as the version of this format does. Raises decoding errors."""
     if format_ >= FORMAT:
@@ -569,7 +564,7 @@ def decode_as(data: bytes | msgspec.Raw, type_: type[T], format_: int) -> T:
 
 def encode(entry: Entry) -> bytes:
     """Encode an entry: one byte of format, then msgpack."""
-    return bytes((format_of(entry),)) + _encoder.encode(entry)
+    return bytes((needed_format(entry),)) + _encoder.encode(entry)
 
 
 def decode(data: bytes, newest: int = FORMAT) -> Entry:

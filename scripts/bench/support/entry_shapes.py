@@ -49,6 +49,7 @@ from node.zone.dnssec.keys import Keyring
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import ANY, CNAME, MX, NS, NSEC3, RRSIG, TXT, A, RRset
+from raft.formats import FORMAT
 
 ZONE = from_text("tenant.test")
 SETTINGS = ZoneSettings((from_text("ns1.example.net"),), from_text("hostmaster.example.net"))
@@ -64,7 +65,7 @@ SHAPES: dict[str, Shape] = {}
 
 def prepare(commands: Iterable[Command]) -> State:
     """Return a cluster with the zone, after these commands of an administrator. Raises ``ValueError``."""
-    state = State()
+    state = State(format=FORMAT)
     members = tuple(Member(name) for name in ("ns1", "ns2", "ns3"))
     for command in (Seed(members, (PutZone(ZONE, SETTINGS),)), *commands):
         applied = apply_entry(state, state.index + 1, Entry(command, 1000 * NOW_S), KEYRING)

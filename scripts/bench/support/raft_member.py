@@ -16,10 +16,11 @@ import structlog
 
 from node.cluster.cluster import Cluster
 from node.daemon.interpreter import tune_interpreter
-from node.state.model.command import ChangeZone, Command, Member, PutZone, Seed, ZoneSettings
+from node.state.model.command import ChangeZone, Command, Member, PutZone, Seed, SetFormat, ZoneSettings
 from node.state.model.command_types import PutRRset
 from node.zone.name import Name, from_text
 from node.zone.rrset import RRset
+from raft.formats import FORMAT
 from raft.proposal import Committed
 from raft.settings import RaftSettings
 from scripts.bench.support.load_loops import closed_loop, first_success
@@ -67,6 +68,7 @@ class MemberProcess:
         """Create the zone for all writes."""
         settings = ZoneSettings((from_text("ns.bench.test"),), from_text("hostmaster.bench.test"))
         members = tuple(Member(name) for name in self._members)
+        await self._propose(SetFormat(FORMAT))
         await self._propose(Seed(members, (PutZone(ZONE, settings),)))
         return {}
 

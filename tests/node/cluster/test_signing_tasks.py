@@ -19,6 +19,7 @@ from node.zone.dnssec.keys import Keyring
 from node.zone.name import Name, from_text
 from node.zone.rrset import DS, NS, RRSIG, A, make_rrset
 from raft.consensus.clocks import ClockStatus
+from raft.formats import FORMAT
 from raft.proposal import Committed, Outcome
 from raft.status import RaftStatus
 from tests.support.cluster.fake_log import LEADER
@@ -40,7 +41,7 @@ class Scene:
     now_s: int = NOW_S
     clock_error_s: int = 0
     role: RaftStatus = LEADER
-    state: State = field(default_factory=State)
+    state: State = field(default_factory=lambda: State(format=FORMAT))
     proposed: list[Command] = field(default_factory=list)
     unanswered: int = 0
     """Parts of a zone that were signed since the leader waited for its answer table."""

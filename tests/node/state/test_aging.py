@@ -45,6 +45,7 @@ from node.state.state import Accepted, State
 from node.zone.lease import LeaseKey
 from node.zone.rrset import with_comments
 from node.zone.zone import RENEWAL_HISTORY_RRSETS
+from raft.formats import FORMAT
 from tests.support.state.commands import accept
 from tests.support.state.examples import HISTORY, KEYRING
 from tests.support.state.machine import WWW, ZONE, rrset
@@ -65,7 +66,7 @@ class AgingCluster:
     """A State with something of everything, and the entries that it gets without an operator."""
 
     def __init__(self) -> None:
-        self.state = State()
+        self.state = State(format=FORMAT)
         self.now_ms = 1_000
         for command in HISTORY:
             self.do(command)

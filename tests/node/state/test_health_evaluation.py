@@ -19,6 +19,7 @@ from node.state.service_explanation import explain_service
 from node.state.snapshot import digest, dump, load
 from node.state.state import State
 from node.state.texts.events import event_text
+from raft.formats import FORMAT
 from tests.support.state.hosts import LB, NODES, HostCluster, pool, unchecked
 from tests.support.state.strategies import (
     EMPTY,
@@ -83,7 +84,7 @@ def check_consistency(state: State) -> None:
 
 
 def test_next_due_time_of_holds() -> None:
-    state = State()
+    state = State(format=FORMAT)
     endpoints = tuple(map(Endpoint, MIXED))
     service = Service(WWW, ZONE, Check("tcp", 80), endpoints, failback=Failback("after", 20_000))
     votes = [CastVotes("n1", (HealthVote(WWW, MIXED[0], up),)) for up in (True, False, True)]

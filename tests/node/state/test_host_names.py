@@ -51,6 +51,7 @@ from node.state.zone_view import find_readable_entry, update_view
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import CNAME, RDATAS_MAX, RRSIG, A
+from raft.formats import FORMAT
 from tests.support.state.classes import for_class
 from tests.support.state.commands import restored
 from tests.support.state.hosts import (
@@ -671,7 +672,7 @@ def test_a_restored_cluster_keeps_addresses_and_follows_its_zones(aliased):
     aliased.do(alias(WWW, ORIGIN))
     pieces = tuple(backup.pieces_for_log(snapshot.dump(aliased.state)))
     members = aliased.state.members
-    aliased.state = State()
+    aliased.state = State(format=FORMAT)
     aliased.do(StartRestore("sum", members, 1, 100))
     aliased.do(RestorePieces("sum", 0, pieces))
     assert aliased.answer(APEX) == ONE

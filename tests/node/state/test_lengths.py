@@ -56,6 +56,7 @@ from node.state.state import Accepted, Applied, State
 from node.zone.name import from_text
 from node.zone.rrset import COMMENT_CHARACTERS_MAX, A, WrittenComment, WrittenForm
 from node.zone.zone import with_new_rrsets
+from raft.formats import FORMAT
 from tests.support.kind_examples import EXAMPLES
 from tests.support.releases.variations import iter_parts, replaced, resized
 from tests.support.state.commands import accept, refusal, restored
@@ -159,7 +160,7 @@ def run(state: State, command: Command) -> Applied:
 @cache
 def accepted_commands() -> list[tuple[State, Command]]:
     """Return commands, each with a State that accepts it."""
-    state = State()
+    state = State(format=FORMAT)
     accepted = []
     for command in (*HISTORY, *FURTHER_COMMANDS):
         applied = run(state, command)

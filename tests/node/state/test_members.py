@@ -13,6 +13,7 @@ from node.state.model.command_types import ApplySchedule
 from node.state.snapshot import digest, dump, load
 from node.state.state import Accepted, Learner, State
 from node.zone.name import from_text
+from raft.formats import FORMAT
 
 ZONE = from_text("example.org")
 WWW = from_text("www.example.org")
@@ -40,7 +41,7 @@ def do(state: State, command: object) -> State:
 
 def with_votes() -> State:
     """Five members; two voted the first endpoint down."""
-    state = with_members(State(), *membership("n1", "n2", "n3", "n4", "n5"))
+    state = with_members(State(format=FORMAT), *membership("n1", "n2", "n3", "n4", "n5"))
     state = do(state, Seed((Member("n1", api="http://n1"), Member("n9"))))
     service = Service(WWW, ZONE, Check("tcp", port=80), tuple(Endpoint(each) for each in ADDRESSES))
     state = do(state, PutService(service))

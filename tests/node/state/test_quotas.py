@@ -40,6 +40,7 @@ from node.state.state import Accepted, Refused, State
 from node.zone.lease import LeaseKey
 from node.zone.name import format_name, from_text
 from node.zone.rrset import TXT, RRset
+from raft.formats import FORMAT
 from tests.support.state.commands import SHOP, accept, restored
 from tests.support.state.examples import _ZONE_KEY, KEYRING
 from tests.support.state.machine import SETTINGS, WWW, ZONE, MemoryCluster, rrset, service
@@ -169,7 +170,7 @@ def test_invalid_quotas(cluster: MemoryCluster, limits: dict[str, int]) -> None:
 
 def test_rate_has_a_burst_and_a_debt() -> None:
     rates = WriteRates()
-    state = State()
+    state = State(format=FORMAT)
     rates.count(state, "ci", 1_999, 0.0)
     assert rates.wait_s(state, "ci", 0.0) == 0
     rates.count(state, "ci", 1_000, 0.0)
@@ -195,7 +196,7 @@ def test_history_of_long_records_is_short(cluster: MemoryCluster) -> None:
 
 def test_a_token_does_not_use_up_the_rate_of_its_user() -> None:
     rates = WriteRates()
-    state = State()
+    state = State(format=FORMAT)
     rates.count(state, "alice/stolen", 10_000, 0)
     assert rates.wait_s(state, "alice/new", 0) > 0
     assert rates.wait_s(state, "alice", 0) == 0
@@ -203,7 +204,7 @@ def test_a_token_does_not_use_up_the_rate_of_its_user() -> None:
 
 def test_keys_with_a_slash_are_clients_of_their_own() -> None:
     rates = WriteRates()
-    state = State()
+    state = State(format=FORMAT)
     rates.count(state, "tsig:0/26.2.0.192.in-addr.arpa", 10_000, 0)
     assert rates.wait_s(state, "tsig:0/26.100.51.198.in-addr.arpa", 0) == 0
     assert owner_of("tsig:0/26.2.0.192.in-addr.arpa") != owner_of("tsig:0/26.100.51.198.in-addr.arpa")

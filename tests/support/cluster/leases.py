@@ -13,6 +13,7 @@ from node.zone.dnssec.signer import Signer
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import A
+from raft.formats import FORMAT
 from raft.proposal import Committed, Outcome
 from raft.status import RaftStatus
 from tests.support.cluster.fake_log import LEADER, SEED, Clock
@@ -28,7 +29,7 @@ class Node:
 
     clock: Clock = field(default_factory=Clock)
     role: RaftStatus = LEADER
-    state: State = field(default_factory=State)
+    state: State = field(default_factory=lambda: State(format=FORMAT))
     proposed: list[Command] = field(default_factory=list)
     told: list[Changed | None] = field(default_factory=list)
     keyring: Keyring = NO_KEYRING

@@ -1,16 +1,14 @@
-"""Pretend that this program has format 2."""
+"""Pretend that format 2 has added commands."""
 
 import functools
 
 import pytest
 
-from node.state.model import command
 from node.util import since
 
 
 def pretend_new_commands(monkeypatch: pytest.MonkeyPatch, *commands: type) -> None:
     """Let format 2 add these commands, until the end of the test."""
-    monkeypatch.setattr(command, "FORMAT", 2)
     for class_ in commands:
         monkeypatch.setattr(class_, "since_format", 2)
     # What was derived from the classes before must not count now, nor the other way round.

@@ -1,6 +1,7 @@
 """The files of a release cannot be recorded again."""
 
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -8,19 +9,18 @@ from node.util.version import version
 from scripts import freeze_release
 
 
-@pytest.mark.parametrize(
-    ("own", "tags", "forbidding"),
-    [
-        ("1.0.0rc1", [], None),
-        ("1.0.0rc1", ["v1.0.0rc1"], "v1.0.0rc1"),
-        ("1.0.0rc2", ["v1.0.0rc1"], None),
-        ("1.0.0", ["v1.0.0rc1", "v1.0.0"], "v1.0.0"),
-        ("1.0.1", ["v1.0.0"], "v1.0.0"),
-        ("1.1.0", ["v1.0.0", "v1.10.0", "v11.1.0"], None),
-    ],
-)
-def test_tags_that_forbid_recording(own: str, tags: list[str], forbidding: str | None) -> None:
-    assert freeze_release.find_release_tag(own, tags) == forbidding
+def test_only_the_folder_of_this_version_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("1.0", "1.0.0rc7", "1.0.0rc8"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "old.txt").touch()
+    monkeypatch.setattr(sys, "argv", ["freeze_release", "--replace"])
+    monkeypatch.setattr(freeze_release, "RELEASES", tmp_path)
+    monkeypatch.setattr(freeze_release, "version", lambda: "1.0.0rc8")
+    monkeypatch.setattr(freeze_release, "list_tags", lambda: ["v1.0.0rc7"])
+    monkeypatch.setattr(freeze_release, "record_release", lambda: ({}, {}, b""))
+    freeze_release.main()
+    assert {path.parent.name for path in tmp_path.glob("*/old.txt")} == {"1.0", "1.0.0rc7"}
+    assert (tmp_path / "1.0.0rc8/release.json").exists()
 
 
 @pytest.mark.parametrize(("tags", "message"), [([f"v{version()}"], "is released"), (None, "in a git clone")])
@@ -29,7 +29,7 @@ def test_script_refuses(
 ) -> None:
     monkeypatch.setattr(sys, "argv", ["freeze_release", "--replace"])
     monkeypatch.setattr(freeze_release, "list_tags", lambda: tags)
-    monkeypatch.setattr(freeze_release, "record_histories", lambda: pytest.fail("it records"))
+    monkeypatch.setattr(freeze_release, "record_release", lambda: pytest.fail("it records"))
     with pytest.raises(SystemExit):
         freeze_release.main()
     assert message in capsys.readouterr().err

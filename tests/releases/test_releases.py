@@ -44,16 +44,15 @@ and would change acknowledged writes when they replay their journal.
     entry:    {entry}
     result:   {result}
 
-If that version has a git tag, keep the old rule, and use the new one only "if draft.state.format >= {format}";
-{freeze}. If it has none, run: python -m scripts.freeze_release --replace"""
+Keep the old rule, and use the new one only "if draft.state.format >= {format}";
+{freeze}."""
 TYPE_DIFFERENCE = """\
 Format {format} is not what version {release} knows as that format:
 
 {difference}
 
-That version would ignore an unknown field, and refuse an unknown command, kind, table or value. If it has a git tag,
-raise FORMAT and give each addition a "since"; {freeze}.
-If it has none, run: python -m scripts.freeze_release --replace"""
+That version would ignore an unknown field, and refuse an unknown command, kind, table or value.
+Raise FORMAT and give each addition a "since"; {freeze}."""
 
 
 def apply_as_recorded(state: State, record: bytes, expected: str, place: str) -> State:

@@ -11,7 +11,7 @@ from tests.support.repository import ROOT, list_tags, run_git
 from tests.support.source_tree import copy_working_tree, edit, set_formats
 
 CANDIDATE_COMMIT = "c926c6bd92b2be02ad275743aaa01a958642ec49"
-"""The commit that stands for the release candidate in upgrades, until a release has a tag."""
+"""The commit of 1.0.0rc6, the first version whose data is kept. Upgrades start there until a release has a tag."""
 NEXT_VERSION = "99.0.0"
 NEXT_FORMAT = FORMAT + 1
 RULE_TEXT = "a TTL is at least 10 seconds"
@@ -74,7 +74,7 @@ def find_last_release() -> str | None:
         return CANDIDATE_COMMIT
     warnings.warn(
         f"no upgrade from a real release is tested: the git history has neither a release tag nor {CANDIDATE_COMMIT}; "
-        "run git fetch --unshallow --tags, or correct CANDIDATE_COMMIT",
+        "run git fetch --unshallow --tags",
         stacklevel=2,
     )
     return None

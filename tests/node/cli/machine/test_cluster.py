@@ -289,6 +289,20 @@ def test_process_is_found_behind_an_interpreter(tmp_path: Path) -> None:
             process.kill()
 
 
+def test_nodes_of_another_virtual_environment_are_found(
+    qdns: Qdns, cluster: LocalCluster, folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert qdns("cluster", "up", "--detach").code == 0
+    old_pid = pids(cluster)[0]
+    (folder / "venv").symlink_to(sys.prefix)
+    other_python = folder / "venv/bin" / Path(sys.executable).name
+    monkeypatch.setattr(local_cluster, "NODE_COMMAND", (str(other_python), *STUB[1:]))
+
+    assert qdns("cluster", "restart", "ns1").code == 0
+    assert pids(cluster)[0] not in (None, old_pid)
+    assert qdns("cluster", "down").out == "stopped ns1, ns2\n"
+
+
 def test_stale_pid_file(qdns: Qdns, cluster: LocalCluster) -> None:
     cluster.directory.mkdir(parents=True)
     with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as other_process:

@@ -27,6 +27,8 @@ _DETAIL_KINDS = (
     "zone.refreshed",
 )
 """Prefixes of kinds that are routine, or that only accompany another event."""
+_VOTING_KINDS = ("verdict.changed", "node.votes_cleared")
+"""Each of these gets a line of its own, even if they share a log entry."""
 _TONES = {
     "service.down": "bad",
     "service.up": "ok",
@@ -108,14 +110,14 @@ def _find_causes(events: Sequence[Event]) -> list[Event]:
     """Return the events of a log entry that led to its others, newest first."""
     told = [event for event in events if not event.kind.startswith(_DETAIL_KINDS)]
     told.sort(key=attrgetter("number"), reverse=True)
-    if not told or told[-1].kind != "verdict.changed":
+    if not told or told[-1].kind not in _VOTING_KINDS:
         return told[-1:]
-    # A node sends its votes in batches, so one entry can decide on many endpoints.
+    # A node sends its votes in batches, so one entry can decide on many endpoints. So can the loss of its votes.
     # The first check of a new endpoint is routine.
     return [
         event
         for event in told
-        if event.kind == "verdict.changed"
+        if event.kind in _VOTING_KINDS
         and (event.data.get("before"), event.data.get("after")) != ("undecided", "up")
     ]
 

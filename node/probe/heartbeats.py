@@ -8,7 +8,8 @@ An endpoint may send its heartbeats to any node. So the nodes vote by three rule
 3. Without an up vote, a node votes down: at once if the up vote was replaced by a down vote, else after a lease without
    a heartbeat. Then the service's rule decides, as for other checks.
 
-So most heartbeats need no log entry. If a node fails, its endpoints have the time of a lease to use another node.
+So most heartbeats need no log entry. If a node fails, its endpoints have the time of a lease to use another node:
+the down votes are cleared with its up vote, and it refuses heartbeats while it cannot vote.
 """
 
 from collections.abc import Callable

@@ -99,7 +99,7 @@ _STALE_CHECK_S = 1.0
 class Prober:
     """Probes this node's endpoints and votes on them, and reports the addresses of their host names.
 
-    Call its methods in the main event loop. Only ``latest_latency_ms`` may be called from any thread.
+    Call its methods in the main event loop. Only ``latest_latency_ms`` and ``is_isolated`` are for any thread.
     Attributes that hold a point in time are in seconds of the monotonic ``clock_s``.
     """
 
@@ -219,6 +219,11 @@ class Prober:
     @property
     def is_running(self) -> bool:
         return bool(self._tasks) and not any(task.done() for task in self._tasks)
+
+    @property
+    def is_isolated(self) -> bool:
+        """Whether this node casts no votes, because it reaches nothing; see ``node.probe.isolation``."""
+        return self._isolation.is_isolated
 
     def summary(self) -> ProbeSummary:
         """Return the prober's counters and load, for the status and the metrics."""

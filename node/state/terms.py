@@ -25,5 +25,8 @@ QuotaKind = Literal["zone", "client"]
 UNWRITABLE = "unwritable"
 """The code for records that are right on a push target, which would refuse to change them."""
 
+NODE_HALTED = "node halted"
+"""The reason with which the leader clears the votes of a node that has halted, for example with a full disk."""
+
 Severity = Literal["info", "warning", "critical"]
 """The severity of an event, from the lowest to the highest."""

@@ -99,6 +99,7 @@ def _stub_components() -> dict[str, Any]:
         "leases": SimpleNamespace(left_s=lambda _key: None),
         "prober": SimpleNamespace(
             summary=ProbeSummary,
+            is_isolated=False,
             history=History(),
             latest_latency_ms=lambda _fqdn, _address: None,
             run_trial=returning({}),

@@ -13,6 +13,7 @@ from node.state.apply.signing import format_minute
 from node.state.event_values import LISTED_MAX, describe_field_change
 from node.state.model.command_types import RecordFailure
 from node.state.state import Event, EventValues
+from node.state.terms import NODE_HALTED
 from node.state.texts.problems import (
     describe_host_problem,
     describe_transfer_problem,
@@ -167,6 +168,8 @@ def _vote_withdrawn(values: Values) -> str:
 
 def describe_lost_voter(values: Values) -> str:
     """Return why the votes of a node were cleared. The leader gives a reason; a node that clears its own gives none."""
+    if values.get("why") == NODE_HALTED:
+        return f"{values['node']} has halted"
     if "why" in values:
         return f"{values.get('actor', 'the leader')} lost contact with {values['node']}"
     return f"{values['node']} cannot reach any endpoint"

@@ -19,7 +19,8 @@ from node.state.apply.tokens import TOKEN
 from node.state.model.command import DeleteService, Member, PutService
 from node.state.model.command_types import ApiToken
 from node.zone.name import Name
-from tests.support.api.fake_cluster import WWW, Api, FakeCluster, service
+from raft.consensus.halt import Halt
+from tests.support.api.fake_cluster import WWW, Api, FakeCluster, Replica, service
 from tests.support.api.server import until
 
 PATH = "/v1/services/www.example.org/endpoints/192.0.2.1/heartbeat"
@@ -118,6 +119,27 @@ def test_refused_heartbeats(cluster: FakeCluster) -> None:
     refused = post(here)
     assert refused.status_code == 409
     assert "is probed by http://" in refused.json()["detail"]
+
+
+@pytest.mark.parametrize(
+    ("component", "member", "value"),
+    [
+        pytest.param("cluster", "status", lambda: Replica(halt=Halt(1, "the disk is full")), id="halted"),
+        pytest.param("cluster", "status", lambda: Replica(has_quorum=False), id="cut off"),
+        pytest.param("cluster", "status", lambda: Replica(ready=False), id="catching up"),
+        pytest.param("cluster", "blocked_s", lambda: 6.0, id="hanging disk"),
+        pytest.param("prober", "is_isolated", True, id="isolated"),
+    ],
+)
+def test_node_that_cannot_vote_records_the_heartbeat_and_refers_to_another(
+    cluster: FakeCluster, component: str, member: str, value: object
+) -> None:
+    here, heard = api(cluster, "heartbeat")
+    setattr(getattr(here.context, component), member, value)
+    response = post(here)
+    assert response.status_code == 503
+    assert response.json()["code"] == "not_ready"
+    assert heard == [(WWW, "192.0.2.1")]
 
 
 def test_push_check(cluster: FakeCluster) -> None:

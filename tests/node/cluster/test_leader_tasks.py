@@ -24,8 +24,10 @@ from node.state.model.command import (
 from node.state.model.command_types import SetMaintenance
 from node.state.node_tags import NodeTags
 from node.state.state import Accepted, FormerRecords
+from node.state.texts.events import event_text
 from node.zone.name import from_text
 from raft.consensus.clocks import ClockStatus
+from raft.consensus.halt import Halt
 from raft.proposal import Committed, NotCommitted, Outcome
 from raft.status import RaftStatus
 from tests.support.cluster.fake_log import LEADER, PEER, SEED, Clock, FakeLog
@@ -71,6 +73,22 @@ def test_votes_of_unreachable_node_are_cleared_after_lease(clock: Clock) -> None
     asyncio.run(tasks.run_once())
     asyncio.run(tasks.run_once())
     assert log.proposed == (*before, ClearVotes("ns2"))
+
+
+def test_halted_node_loses_its_votes_at_once_from_format_2(clock: Clock) -> None:
+    """Even a new leader knows of a halt, as when the former leader's disk is full."""
+    halted = replace(PEER, halt=Halt(1, "the disk is full"))
+    log = FakeLog(replace(LEADER, peers=(halted, replace(PEER, name="ns3"))))
+    for command in (SEED, CastVotes("ns2", (HealthVote(WWW, "192.0.2.1", True),))):
+        asyncio.run(log.propose(command))
+    tasks = leader_tasks(log, clock)
+    asyncio.run(tasks.run_once())
+    assert ClearVotes("ns2") not in log.proposed
+
+    asyncio.run(log.propose(SetFormat(2)))
+    asyncio.run(tasks.run_once())
+    texts = [event_text(event) for event in log.state.events.values() if event.kind == "node.votes_cleared"]
+    assert texts == ["ns2 has halted, so its votes on 1 service no longer count"]
 
 
 def test_endless_schedule_does_not_keep_the_votes_of_an_unreachable_node(clock: Clock) -> None:

@@ -68,6 +68,17 @@ def test_failures_in_one_log_entry_get_a_line_each(cluster: FakeCluster) -> None
     ]
 
 
+def test_loss_of_a_node_does_not_hide_the_failover_that_follows(cluster: FakeCluster) -> None:
+    events = [
+        Event(900, 0, NOW_MS, "node.votes_cleared", "ns3", {"node": "ns3", "why": "no contact"}, "ns1"),
+        Event(900, 1, NOW_MS, "verdict.changed", "a. 192.0.2.1", {"before": "up", "after": "down"}, "ns1"),
+    ]
+    assert [line.text for line in activity_lines(cluster.state, reversed(events))] == [
+        "a: 192.0.2.1 is down",
+        "ns1 lost contact with ns3",
+    ]
+
+
 UNDRAINED = {"before": "down", "after": "down", "cause": "undrained"}
 
 
@@ -78,6 +89,7 @@ UNDRAINED = {"before": "down", "after": "down", "cause": "undrained"}
         ("endpoint.override_cleared", "a. ::1", {"before": "drain"}, "ns1 undrained ::1 in a"),
         ("endpoint.override_cleared", "a. ::1", {"before": "up"}, "ns1 stopped forcing ::1 up in a"),
         ("node.votes_cleared", "ns3", {"node": "ns3", "why": "no contact"}, "ns1 lost contact with ns3"),
+        ("node.votes_cleared", "ns3", {"node": "ns3", "why": "node halted"}, "ns3 has halted"),
         ("node.votes_cleared", "ns1", {"node": "ns1"}, "ns1 cannot reach any endpoint"),
     ],
 )

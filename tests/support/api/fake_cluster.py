@@ -215,6 +215,7 @@ class _ClusterStub:
         self.wait_applied = fake.wait_applied
         self.subscribe = fake.subscribe
         self.status = lambda: fake.replica
+        self.blocked_s = lambda: 0.0
         self.now_ms = self.latest_ms = lambda: fake.now_ms
         self.digest = lambda: (fake.state.index, digest(fake.state))
         self.keyring = KEYRING

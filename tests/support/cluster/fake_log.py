@@ -48,7 +48,7 @@ class FakeLog:
         return self.role
 
     async def propose(self, command: Command, *, actor: str = "", reason: str = "") -> Outcome:
-        applied = apply_entry(self.state, self.state.index + 1, Entry(command, 0))
+        applied = apply_entry(self.state, self.state.index + 1, Entry(command, 0, actor, reason))
         self.state = applied.state
         self.proposed += (command,)
         return Committed(applied.state.index, applied.result)

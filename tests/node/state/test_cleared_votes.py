@@ -1,0 +1,73 @@
+"""What follows when a node loses its votes, in each format."""
+
+from collections.abc import Sequence
+
+import msgspec
+import pytest
+
+from node.health.check import Check
+from node.health.service import Service
+from node.health.verdict import Rule
+from node.state.apply.members import ClusterNode, change_members
+from node.state.apply.votes import EVALUATED_MAX
+from node.state.model.command import CastVotes, ClearVotes, HealthVote, Member, PutZone, Seed
+from node.state.model.command_types import ApplySchedule
+from node.state.state import EndpointState, State
+from node.zone.name import from_text
+from tests.support.state.machine import SETTINGS, ZONE, MemoryCluster, service
+
+NODES = ("ns1", "ns2", "ns3")
+SERVER = "192.0.2.1"
+PROBED = msgspec.structs.replace(service(SERVER), rule=Rule("all"))
+BEATING = msgspec.structs.replace(service(SERVER), check=Check("push", 0, lease_s=60))
+
+
+def up_only_for_ns1(services: Sequence[Service], format_: int = 2) -> MemoryCluster:
+    cluster = MemoryCluster()
+    cluster.state = State(format=format_)
+    cluster.do(Seed(tuple(map(Member, NODES)), (PutZone(ZONE, SETTINGS),), tuple(services)))
+    for node in NODES:
+        votes = tuple(HealthVote(definition.fqdn, SERVER, node == "ns1") for definition in services)
+        cluster.do(CastVotes(node, votes))
+    assert {row.verdict for row in rows(cluster.state)} == {"up"}
+    return cluster
+
+
+def rows(state: State) -> list[EndpointState]:
+    return [dict(stored.endpoints)[SERVER] for stored in state.services.values()]
+
+
+@pytest.mark.parametrize(
+    ("definition", "format_", "lost", "verdict", "voters"),
+    [
+        (PROBED, 1, "ns1", "up", ["ns2", "ns3"]),
+        (PROBED, 2, "ns1", "down", ["ns2", "ns3"]),
+        (BEATING, 1, "ns1", "up", ["ns2", "ns3"]),
+        (BEATING, 2, "ns1", "up", []),
+        (BEATING, 2, "ns2", "up", ["ns1", "ns3"]),
+    ],
+)
+def test_cleared_votes(definition: Service, format_: int, lost: str, verdict: str, voters: list[str]) -> None:
+    cluster = up_only_for_ns1([definition], format_)
+    cluster.do(ClearVotes(lost))
+    (row,) = rows(cluster.state)
+    assert row.verdict == verdict
+    assert [name for name, _ in row.votes] == voters
+
+
+@pytest.mark.parametrize(("format_", "verdict"), [(1, "down"), (2, "up")])
+def test_removal_of_the_node_that_gets_the_heartbeats(format_: int, verdict: str) -> None:
+    cluster = up_only_for_ns1([BEATING], format_)
+    others = tuple(ClusterNode(name, f"{name}:7300", "voter") for name in NODES[1:])
+    applied = change_members(cluster.state, cluster.state.index + 1, others, b"", 1_000, cluster.keyring)
+    (row,) = rows(applied.state)
+    assert row.verdict == verdict
+
+
+def test_many_services_are_evaluated_in_several_entries() -> None:
+    names = [from_text(f"s{number}", ZONE) for number in range(EVALUATED_MAX + 1)]
+    cluster = up_only_for_ns1([msgspec.structs.replace(PROBED, fqdn=name) for name in names])
+    cluster.do(ClearVotes("ns1"))
+    assert {row.verdict for row in rows(cluster.state)} == {"up", "down"}
+    cluster.do(ApplySchedule(1_000))
+    assert {row.verdict for row in rows(cluster.state)} == {"down"}

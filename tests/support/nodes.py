@@ -162,14 +162,20 @@ class Nodes:
         )
         (self.folder / "cluster.toml").write_text(text)
 
-    def start(self, *numbers: int, program: Sequence[str] = ("-m", "node"), code: Path = ROOT) -> None:
+    def start(
+        self,
+        *numbers: int,
+        program: Sequence[str] = ("-m", "node"),
+        code: Path = ROOT,
+        command: Sequence[str] = ("run",),
+    ) -> None:
         """Start these nodes, or all of them.
 
         ``program`` holds the arguments with which Python runs ``qdns``, and ``code`` is the folder
         of its source.
         """
         for number in numbers or self.numbers:
-            self._processes[number] = self._run(number, code, *program, "run")
+            self._processes[number] = self._run(number, code, *program, *command)
 
     def _run(self, number: int, code: Path, *arguments: str) -> subprocess.Popen[bytes]:
         words = [sys.executable, *arguments, "-c", str(self.folder / "cluster.toml"), "--node", f"ns{number}"]

@@ -16,7 +16,9 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import partial
+from http.server import BaseHTTPRequestHandler
 from pathlib import Path
+from socketserver import ThreadingTCPServer
 from typing import Any
 
 import dns.dnssec
@@ -42,8 +44,8 @@ from tests.live.failures.incident import Incident
 from tests.live.failures.scenario import VERSIONS_DISAGREE, common_tables
 from tests.live.failures.table import read_failures
 from tests.live.loaded_cluster import LoadedCluster
-from tests.support.netns import namespace_problem
-from tests.support.nodes import API_PORT, API_TOKEN, Nodes, three_nodes
+from tests.support.netns import Lab, namespace_problem
+from tests.support.nodes import API_PORT, API_TOKEN, ENDPOINT, Nodes, encryption_table, three_nodes
 from tests.support.repository import ROOT
 from tests.support.wait import wait_until
 from tests.support.write_log import ZONE, WriteLog, check
@@ -68,6 +70,10 @@ EXIT_REFUSED = 3
 SNAPSHOT_EVERY = 100
 EXIT_UNCONFIRMED = 13
 PATIENCE_S = 300.0
+PROBED = f"probed.{ZONE}"
+BEATING = f"beating.{ZONE}"
+FALLBACK = "192.0.2.9"
+WEB_PORT = 8081
 
 
 class SignedQueries:
@@ -313,14 +319,15 @@ def wait_for(condition: Callable[[], object], what: str) -> None:
     wait_until(condition, what, PATIENCE_S, every_s=0.5)
 
 
-def test_upgrade_from_the_last_release_and_back(tmp_path: Path) -> None:
-    """Without the git history, the working tree stands in for the release."""
+def make_old_and_new(folder: Path) -> tuple[Path, Path]:
+    """Return the last release and the working tree. Without the git history, the tree stands in for the release."""
     if tag := versions.find_last_release():
-        old = versions.extract_release(tag, tmp_path / "release")
-        new = ROOT
-    else:
-        old = ROOT
-        new = versions.make_patch_version(tmp_path / "patch")
+        return versions.extract_release(tag, folder / "release"), ROOT
+    return ROOT, versions.make_patch_version(folder / "patch")
+
+
+def test_upgrade_from_the_last_release_and_back(tmp_path: Path) -> None:
+    old, new = make_old_and_new(tmp_path)
     with cluster_under_load(tmp_path, old) as cluster:
         leader = cluster.nodes.leader()
         first, second = (number for number in cluster.nodes.numbers if number != leader)
@@ -337,6 +344,104 @@ def test_upgrade_from_the_last_release_and_back(tmp_path: Path) -> None:
         for number in cluster.nodes.numbers:
             if number != leader:
                 cluster.replace(number, old)
+
+
+def test_data_and_rules_of_the_last_release_are_kept(tmp_path: Path) -> None:
+    """Load its snapshots, lose a node while the versions are mixed, finish the upgrade, and restore its backup."""
+    old, new = make_old_and_new(tmp_path)
+    raft = f"snapshot_every = {SNAPSHOT_EVERY}"
+    with three_nodes(tmp_path, raft, more=encryption_table(tmp_path), code=old) as nodes, web_server_for_ns3():
+        cluster = UpgradableCluster(nodes)
+        old_format = nodes.running_status(1)["format"]
+        cluster.qdns(old, "dnssec", "sign", ZONE, "--yes")
+        for name, url in ((PROBED, f"http://{{}}:{WEB_PORT}/"), (BEATING, "push://15s")):
+            options = ("--check", url, "--rule", "all", "--fallback", FALLBACK)
+            assert "created" in cluster.run(old, "service", "create", name, ENDPOINT, *options, number=1).stdout
+        with Writers(nodes, cluster.writes, 1, 0.02):
+            wait_for(lambda: all(map(cluster.snapshot_index, nodes.numbers)), "all nodes have a snapshot")
+        cluster.qdns(old, "backup", "create", "old.qdns")
+        keys = nodes.answer(1, ZONE, "DNSKEY")
+        assert keys
+
+        cluster.restart(1, new)
+        lose_the_only_up_votes(nodes)
+        wait_for(lambda: have_same_state(nodes, 1, 2), "the versions agree")
+        published = ENDPOINT if old_format == 1 else FALLBACK
+        wait_for(lambda: nodes.everywhere({published}, 1, 2, name=PROBED), "both versions follow the old rule")
+
+        nodes.start(3, code=new)
+        nodes.wait_ready(3, timeout_s=REPLAY_S)
+        cluster.restart(2, new)
+        wait_for(lambda: have_same_state(nodes, 1, 2, 3), "the upgraded nodes agree")
+        wait_for(lambda: nodes.api("GET", 1, "/v1/upgrade").json()["step"] != "wait", "all are upgraded")
+        assert f"has format {FORMAT}" in cluster.finish_upgrade(new)
+        check(nodes, cluster.writes)
+        lose_the_only_up_votes(nodes)
+        wait_for(lambda: nodes.everywhere({FALLBACK}, 1, 2, name=PROBED), "the remaining votes decide")
+        wait_for(lambda: nodes.everywhere({FALLBACK}, 1, 2, name=BEATING), "the last heartbeat has expired")
+        assert not any("repair.finished" in nodes.log(number) for number in nodes.numbers)
+
+        restore_backup(cluster, new, "old.qdns")
+        check(nodes, cluster.writes)
+        wait_for(lambda: nodes.answer(2, ZONE, "DNSKEY") == keys, "the zone has its keys")
+
+
+@contextlib.contextmanager
+def web_server_for_ns3() -> Iterator[None]:
+    """Run a web server that refuses the probes of the other nodes."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.send_response_only(200 if self.client_address[0] == Lab.address(3) else 500)
+            self.end_headers()
+
+    with ThreadingTCPServer((ENDPOINT, WEB_PORT), Handler) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield
+        finally:
+            server.shutdown()
+
+
+def lose_the_only_up_votes(nodes: Nodes) -> None:
+    """Wait until ns3 votes up and the others down on both services. Kill ns3, and wait until its votes are cleared."""
+
+    def send_heartbeat(number: int) -> bool:
+        path = f"/v1/services/{BEATING}/endpoints/{ENDPOINT}/heartbeat"
+        return nodes.api("POST", number, path, timeout_s=60).ok
+
+    def read_votes(name: str) -> dict[str, bool]:
+        (endpoint,) = nodes.api("GET", 1, f"/v1/services/{name}", timeout_s=60).json()["endpoints"]
+        return {vote["node"]: vote["up"] for vote in endpoint["votes"]}
+
+    def is_split() -> bool:
+        send_heartbeat(3)
+        # A node votes down beside an up vote only after it has had a heartbeat itself.
+        if len(read_votes(BEATING)) < len(nodes.numbers):
+            send_heartbeat(1)
+            send_heartbeat(2)
+        return all(read_votes(name) == {"ns1": False, "ns2": False, "ns3": True} for name in (PROBED, BEATING))
+
+    wait_for(is_split, "only ns3 votes up")
+    nodes.kill(3)
+    wait_for(lambda: "ns3" not in read_votes(PROBED), "the votes of ns3 are cleared")
+
+
+def have_same_state(nodes: Nodes, *numbers: int) -> bool:
+    return len({nodes.running_status(number)["state_digest"] for number in numbers}) == 1
+
+
+def restore_backup(cluster: UpgradableCluster, code: Path, file: str) -> None:
+    """Replace the data of all nodes, as docs/guides/restore-cluster.md says."""
+    nodes = cluster.nodes
+    nodes.stop()
+    for number in nodes.numbers:
+        cluster.qdns(code, "node", "set-aside", "-c", str(nodes.folder / "cluster.toml"), number=number)
+    nodes.start(1, code=code, command=("restore", file))
+    wait_for(lambda: "restore.waiting" in nodes.log(1), "ns1 has read the backup")
+    nodes.start(2, 3, code=code)
+    wait_for(lambda: "restore.finished" in nodes.log(1), "the backup is restored")
+    nodes.wait_ready()
 
 
 def test_new_command_and_rule_wait_for_the_end_of_the_upgrade(tmp_path: Path) -> None:

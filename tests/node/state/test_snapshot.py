@@ -24,6 +24,7 @@ from node.state.snapshot import BadState, digest, dump, load
 from node.state.state import State, has_publisher
 from node.zone.name import from_text
 from node.zone.rrset import RRSIG, SOA, TXT, A, RRset
+from raft.formats import FORMAT
 from tests.support.state.machine import COMMANDS, SETTINGS, WWW, ZONE, rrset, seeded
 from tests.support.state.restore import restore
 
@@ -126,7 +127,7 @@ def test_replayed_log_gives_same_state(history: list[Command]) -> None:
     cluster = seeded()
     for command in history:
         cluster.do(command)
-    replayed = State()
+    replayed = State(format=FORMAT)
     for index, data in enumerate(cluster.log, 1):
         replayed = apply(replayed, index, data).state
     assert cluster.state == replayed

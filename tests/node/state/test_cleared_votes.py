@@ -10,7 +10,8 @@ from node.health.service import Service
 from node.health.verdict import Rule
 from node.state.apply.members import ClusterNode, change_members
 from node.state.apply.votes import EVALUATED_MAX
-from node.state.model.command import CastVotes, ClearVotes, HealthVote, Member, PutZone, Seed
+from node.state.machine import apply_entry
+from node.state.model.command import CastVotes, ClearVotes, Entry, HealthVote, Member, PutZone, Seed
 from node.state.model.command_types import ApplySchedule
 from node.state.state import EndpointState, State
 from node.zone.name import from_text
@@ -62,6 +63,14 @@ def test_removal_of_the_node_that_gets_the_heartbeats(format_: int, verdict: str
     applied = change_members(cluster.state, cluster.state.index + 1, others, b"", 1_000, cluster.keyring)
     (row,) = rows(applied.state)
     assert row.verdict == verdict
+
+
+def test_failover_has_neither_the_actor_nor_the_reason_of_the_cleared_votes() -> None:
+    state = up_only_for_ns1([PROBED]).state
+    applied = apply_entry(state, state.index + 1, Entry(ClearVotes("ns1"), 1_000, "ns3", "no contact"))
+    causes = {event.kind: (event.actor, event.reason) for event in applied.changed.events}
+    assert causes["node.votes_cleared"] == ("ns3", "no contact")
+    assert causes["verdict.changed"] == ("", "")
 
 
 def test_many_services_are_evaluated_in_several_entries() -> None:

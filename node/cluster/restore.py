@@ -18,6 +18,7 @@ from typing import Any, BinaryIO
 import structlog
 
 from node.cluster.cluster import Cluster
+from node.cluster.leader_tasks import find_shared_format
 from node.state.backup import NOT_EMPTY, SERIAL_STEP_MAX, BackupHeader, BackupReader, BadBackup, pieces_for_log
 from node.state.model.command import Command, Member, RestorePieces, StartRestore
 from node.state.node_tags import decode
@@ -25,6 +26,7 @@ from node.state.snapshot import BadState
 from node.state.state import Refused, State
 from node.util.progress import show_progress
 from node.zone.dnssec.keys import NO_KEYRING, CannotSign, Keyring
+from raft.formats import FORMAT
 from raft.proposal import Committed, NotCommitted, Outcome
 from raft.status import RaftStatus
 from raft.storage.set_aside import data_names
@@ -225,6 +227,8 @@ class Restorer:
             return False
         if self._backup.header.state_format > state.format:
             return False  # the leader enables the format when all voters read it
+        if state.restoring is None and state.format < find_shared_format(FORMAT, status):
+            return False  # it does so only in an empty cluster, so an old backup would otherwise bring back old rules
         return self._is_accepted(
             await self._cluster.propose(await self._next(state), actor=status.node, reason="restore")
         )

@@ -1,15 +1,17 @@
 """Checks endpoints by their heartbeats (TTL checks).
 
-An endpoint may send its heartbeats to any node. So the nodes vote by three rules:
+An endpoint may send its heartbeats to any node. So the nodes vote by four rules:
 
 1. A node that received a heartbeat within the lease votes up. One such vote is enough, whatever the service's rule.
 2. Other nodes do not vote while there is an up vote, which also removes their earlier down votes
-   (``node.state.apply.votes``). An up vote is withdrawn at the end of the lease.
+   (``node.state.apply.votes``). At the end of its lease, an up vote turns into a down vote. If the heartbeats have only
+   moved to another node, that node removes it by repeating its own up vote after the next one.
 3. Without an up vote, a node votes down: at once if the up vote was replaced by a down vote, else after a lease without
    a heartbeat. Then the service's rule decides, as for other checks.
+4. If a node fails and its up vote is cleared, the down votes are cleared too, and all nodes wait for a whole lease. So
+   the endpoint has time to use another node.
 
-So most heartbeats need no log entry. If a node fails, its endpoints have the time of a lease to use another node:
-the down votes are cleared with its up vote, and it refuses heartbeats while it cannot vote.
+So most heartbeats need no log entry.
 """
 
 from collections.abc import Callable
@@ -33,13 +35,21 @@ class Heartbeats:
         self._unheard_since_s: dict[EndpointKey, float] = {}
         self._last_up_index: dict[EndpointKey, int] = {}
         """The latest State index with an up vote of another node."""
+        self._up_voters: dict[EndpointKey, tuple[str, ...]] = {}
+        """The other nodes that voted up at the last check."""
 
     def record_heartbeat(self, fqdn: Name, address: str) -> None:
         """Store a heartbeat. Only call it for probed endpoints, which limits the memory."""
         self._last_heartbeat_s[fqdn, address] = self._clock_s()
 
     def forget(self, fqdn: Name, address: str) -> None:
-        for table in (self._last_heartbeat_s, self._first_check_s, self._unheard_since_s, self._last_up_index):
+        for table in (
+            self._last_heartbeat_s,
+            self._first_check_s,
+            self._unheard_since_s,
+            self._last_up_index,
+            self._up_voters,
+        ):
             table.pop((fqdn, address), None)
 
     def check_lease(self, fqdn: Name, address: str, lease_s: int) -> str:
@@ -48,18 +58,25 @@ class Heartbeats:
         now_s = self._clock_s()
         self._first_check_s.setdefault(key, now_s)
         self._unheard_since_s.setdefault(key, now_s)
-        last_s = self._last_heartbeat_s.get(key)
-        if last_s is not None and now_s - last_s < lease_s:
-            return "heartbeat heard"
 
         state = self._state()
         service = state.services.get(fqdn)
         endpoint = None if service is None else dict(service.endpoints).get(address)
         votes = {} if endpoint is None else dict(endpoint.votes)
         own_vote = votes.pop(self._node, None)
-        is_up_here = own_vote is not None and own_vote.up
-        is_up_elsewhere = any(vote.up for vote in votes.values())
 
+        # Rule 4: the failed node may have had a later heartbeat than this one, so listen as after a start.
+        if any(name not in votes for name in self._up_voters.get(key, ())):
+            self._first_check_s[key] = now_s
+            self._unheard_since_s[key] = now_s
+        self._up_voters[key] = tuple(name for name, vote in votes.items() if vote.up)
+
+        last_s = self._last_heartbeat_s.get(key)
+        if last_s is not None and now_s - last_s < lease_s:
+            return "heartbeat heard"
+
+        is_up_here = own_vote is not None and own_vote.up
+        is_up_elsewhere = bool(self._up_voters[key])
         if is_up_elsewhere:
             self._unheard_since_s[key] = now_s
             self._last_up_index[key] = state.index

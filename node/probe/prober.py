@@ -254,7 +254,10 @@ class Prober:
         if probe is None or not probe.is_passive:
             return False
         self._heartbeats.record_heartbeat(fqdn, address)
-        if probe.streak.vote is not True and probe in self._schedule:
+        if probe.streak.vote:
+            probe.has_new_heartbeat = True
+            self._voter.compare((probe,))
+        elif probe in self._schedule:
             self._schedule.put(probe, self._clock_s())
             self._wake.set()
         return True

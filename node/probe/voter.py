@@ -261,7 +261,9 @@ class Voter:
         for probe in list(self._pending):
             if _needs_withdrawal(state, self._node, probe):
                 continue
-            if _is_replicated(probe, replicated[probe.fqdn]):
+            must_repeat = probe.has_new_heartbeat and _has_old_down_votes(state, probe)
+            probe.has_new_heartbeat = False
+            if not must_repeat and _is_replicated(probe, replicated[probe.fqdn]):
                 probe.is_replicated = True
                 del self._pending[probe]
             elif probe.streak.vote is False and self._isolation.holds_back(probe):
@@ -278,6 +280,18 @@ class Voter:
 
     def _services(self) -> set[Name]:
         return {probe.fqdn for probe in self._pending}
+
+
+def _has_old_down_votes(state: State, probe: EndpointProbe) -> bool:
+    """Return whether a repeated up vote would remove down votes; see rule 2 of ``node.probe.heartbeats``.
+
+    For example, a heartbeat during an election reaches all nodes, and those that get no further one vote down a lease
+    later. If these votes stayed, the service would keep its ``ttl_min`` for ever.
+    """
+    endpoint = _find_endpoint(state, probe.fqdn, probe.address)
+    if endpoint is None or probe.is_removed or not probe.streak.vote:
+        return False
+    return not all(vote.up for _, vote in endpoint.votes)
 
 
 def _is_replicated(probe: EndpointProbe, replicated: dict[str, Vote] | None) -> bool:

@@ -54,7 +54,7 @@ class Node:
             LEADER,
             node=self.name,
             role="leader" if self.name == leader else "follower",
-            has_quorum=self.loss in (None, "halted"),
+            has_quorum=self._cluster.has_leader and self.loss in (None, "halted"),
             halt=self.as_peer().halt,
             peers=tuple(node.as_peer() for node in nodes if node is not self),
         )
@@ -113,6 +113,7 @@ class LosingCluster(World):
 
     def __init__(self, service: Service, format_: int) -> None:
         self.service = service
+        self.has_leader = True
         self.answers_in_dns: list[set[str]] = []
         """Each change of the published addresses."""
         super().__init__(service, nodes=NODES)

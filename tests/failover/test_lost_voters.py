@@ -26,15 +26,20 @@ HEARTBEATS = Check("push", 0, lease_s=LEASE_S)
 class Setup(NamedTuple):
     check: Check
     rule: str
-    has_old_votes: bool = False
-    """One heartbeat has reached every node, so those that get no further ones vote down."""
+    election_age_s: int = 0
+    """This long before the story, one heartbeat has met an election, and so has reached every node."""
+    old_votes: tuple[bool, ...] = ()
+    """The votes that ns2 still has from it."""
 
 
 RULE_TEXTS = [{"count": "2", "fraction": "60%"}.get(kind, kind) for kind in RULES]
 SETUPS = {
     **{f"probes, {rule}": Setup(PROBES, rule) for rule in RULE_TEXTS},
     **{f"heartbeats, {rule}": Setup(HEARTBEATS, rule) for rule in ("majority", "all")},
-    **{f"old votes, {rule}": Setup(HEARTBEATS, rule, has_old_votes=True) for rule in ("majority", "any")},
+    "old up votes": Setup(HEARTBEATS, "majority", LEASE_S - 9, (True, True)),
+    "old down votes": Setup(HEARTBEATS, "majority", LEASE_S + 3, (False, False)),
+    "old down votes, any": Setup(HEARTBEATS, "any", LEASE_S + 3, (False, False)),
+    "election long ago": Setup(HEARTBEATS, "majority", LEASE_S + HEARTBEAT_S),
 }
 
 
@@ -121,12 +126,14 @@ STORIES = {
 QUICK_STORIES = ("cut off alone", "halted with the failure")
 
 
-async def leave_old_votes(cluster: LosingCluster) -> None:
+async def leave_old_votes(cluster: LosingCluster, setup: Setup) -> None:
+    await asyncio.sleep(-setup.election_age_s % HEARTBEAT_S)  # every story begins 10 seconds before a heartbeat
+    cluster.has_leader = False
     for node, server in product(cluster.nodes.values(), sorted(BOTH)):
-        assert await node.send_heartbeat(server)
-    await settle(cluster)
-    for name in ("ns2", "ns3"):
-        assert cluster.votes("www", name) == {SERVER: False, NEIGHBOR: False}
+        assert not await node.send_heartbeat(server)
+    cluster.has_leader = True
+    await asyncio.sleep(setup.election_age_s)
+    assert tuple(cluster.votes("www", "ns2").values()) == setup.old_votes
 
 
 @pytest.mark.parametrize("setup_name", SETUPS)
@@ -138,7 +145,7 @@ def test_dns_follows_the_servers(setup_name: str, story_name: str) -> None:
     setup = SETUPS[setup_name]
     story = STORIES[story_name]
     expected = story.answers
-    if setup.has_old_votes and story_name == "restarts of 30 s in format 1":
+    if False in setup.old_votes and story_name == "restarts of 30 s in format 1":
         # Format 1 keeps the old votes, as 1.0.0rc6 does. They withdraw a server until its next heartbeat.
         expected = [BOTH, {SERVER}, BOTH]
     definition = service("www", SERVER, NEIGHBOR, check=setup.check, rule=read_rule(setup.rule))
@@ -146,8 +153,8 @@ def test_dns_follows_the_servers(setup_name: str, story_name: str) -> None:
     async def main() -> None:
         async with LosingCluster(definition, story.format) as cluster:
             await asyncio.sleep(HEARTBEAT_S)
-            if setup.has_old_votes:
-                await leave_old_votes(cluster)
+            if setup.election_age_s:
+                await leave_old_votes(cluster, setup)
             del cluster.answers_in_dns[:-1]
 
             await story.play(cluster)

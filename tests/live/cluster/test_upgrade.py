@@ -382,6 +382,7 @@ def test_data_and_rules_of_the_last_release_are_kept(tmp_path: Path) -> None:
         assert not any("repair.finished" in nodes.log(number) for number in nodes.numbers)
 
         restore_backup(cluster, new, "old.qdns")
+        assert nodes.running_status(1)["format"] == FORMAT
         check(nodes, cluster.writes)
         wait_for(lambda: nodes.answer(2, ZONE, "DNSKEY") == keys, "the zone has its keys")
 
@@ -406,20 +407,22 @@ def web_server_for_ns3() -> Iterator[None]:
 def lose_the_only_up_votes(nodes: Nodes) -> None:
     """Wait until ns3 votes up and the others down on both services. Kill ns3, and wait until its votes are cleared."""
 
-    def send_heartbeat(number: int) -> bool:
+    def send_heartbeat(number: int) -> None:
         path = f"/v1/services/{BEATING}/endpoints/{ENDPOINT}/heartbeat"
-        return nodes.api("POST", number, path, timeout_s=60).ok
+        nodes.api("POST", number, path, timeout_s=60)
 
     def read_votes(name: str) -> dict[str, bool]:
         (endpoint,) = nodes.api("GET", 1, f"/v1/services/{name}", timeout_s=60).json()["endpoints"]
         return {vote["node"]: vote["up"] for vote in endpoint["votes"]}
 
     def is_split() -> bool:
-        send_heartbeat(3)
-        # A node votes down beside an up vote only after it has had a heartbeat itself.
-        if len(read_votes(BEATING)) < len(nodes.numbers):
-            send_heartbeat(1)
-            send_heartbeat(2)
+        # ns1 and ns2 vote down when their own heartbeat has expired, and until the next one reaches ns3.
+        votes = read_votes(BEATING)
+        if len(votes) < len(nodes.numbers) or not votes["ns3"]:
+            for number in nodes.numbers:
+                send_heartbeat(number)
+        elif all(votes.values()):
+            send_heartbeat(3)
         return all(read_votes(name) == {"ns1": False, "ns2": False, "ns3": True} for name in (PROBED, BEATING))
 
     wait_for(is_split, "only ns3 votes up")

@@ -112,13 +112,13 @@ def test_endpoint_without_heartbeat_after_node_failure() -> None:
 
 
 def test_endpoint_that_changes_node_stays_up() -> None:
-    """The first node withdraws its vote when the lease ends."""
+    """The first node votes down when the lease ends, and the next heartbeat removes that vote."""
 
     async def script(world: World) -> None:
         await send_heartbeats(world, 60, "ns1")
         await send_heartbeats(world, 60, "ns2")
         assert verdict(world) == "up"
-        assert world.votes("jobs", "ns1") == {ADDRESS: False}
+        assert world.votes("jobs", "ns1") == {}
         assert world.votes("jobs", "ns2") == {ADDRESS: True}
         before = vote_commands(world)
         await send_heartbeats(world, 600, "ns2")

@@ -126,7 +126,10 @@ class ProbedEndpoints:
             vote.index for name, vote in endpoint.votes if name != self._node and vote.up is not own_vote
         )
         newest = max(contrary, default=0)
-        if own_vote is not None and newest > probe.contradicted_index:
+        # A repeated up vote on heartbeats keeps its index. Without a new check, which costs nothing, this node would
+        # again cast the down vote that was just removed.
+        seen_index = 0 if probe.is_passive else probe.contradicted_index
+        if own_vote is not None and newest > seen_index:
             probe.contradicted_index = newest
             changes.contradicted.append(probe)
 

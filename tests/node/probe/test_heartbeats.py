@@ -127,6 +127,19 @@ def test_endpoint_that_changes_node_stays_up() -> None:
     run(script)
 
 
+def test_removed_down_vote_is_not_cast_again() -> None:
+    async def script(world: World) -> None:
+        for _ in range(3):
+            world.probers["ns2"].record_heartbeat(JOBS, ADDRESS)
+            for _ in range(500):
+                world.probers["ns1"].record_heartbeat(JOBS, ADDRESS)
+                await asyncio.sleep(0.05)
+        commands = [command for command in world.log if isinstance(command, CastVotes)]
+        assert [command.votes[0].up for command in commands if command.node == "ns2"] == [True, False] * 3
+
+    run(script)
+
+
 def test_heartbeats_missed_during_suspension_do_not_count() -> None:
     async def script(world: World) -> None:
         await send_heartbeats(world, 60, "ns1")

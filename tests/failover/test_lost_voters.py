@@ -9,6 +9,7 @@ from typing import NamedTuple, get_args
 import pytest
 
 from node.health.check import Check
+from node.health.service import parse_endpoint
 from node.health.verdict import RULES, read_rule
 from raft.formats import FORMAT
 from tests.failover.lost_voters import HEARTBEAT_S, LosingCluster, Loss
@@ -18,6 +19,8 @@ SERVER = "192.0.2.1"
 NEIGHBOR = "192.0.2.2"
 """It always works. Its votes cause evaluations, which would bring wrong votes on the other server to light."""
 BOTH = {SERVER, NEIGHBOR}
+FALLBACK = (parse_endpoint("192.0.2.9"),)
+"""Without it, fail-open would hide that both servers are voted down."""
 LEASE_S = 3 * HEARTBEAT_S
 PROBES = Check("http", 80)
 HEARTBEATS = Check("push", 0, lease_s=LEASE_S)
@@ -148,7 +151,15 @@ def test_dns_follows_the_servers(setup_name: str, story_name: str) -> None:
     if False in setup.old_votes and story_name == "restarts of 30 s in format 1":
         # Format 1 keeps the old votes, as 1.0.0rc6 does. They withdraw a server until its next heartbeat.
         expected = [BOTH, {SERVER}, BOTH]
-    definition = service("www", SERVER, NEIGHBOR, check=setup.check, rule=read_rule(setup.rule))
+    definition = service(
+        "www",
+        SERVER,
+        NEIGHBOR,
+        check=setup.check,
+        rule=read_rule(setup.rule),
+        when_down="fallback",
+        fallback=FALLBACK,
+    )
 
     async def main() -> None:
         async with LosingCluster(definition, story.format) as cluster:

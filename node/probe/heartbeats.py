@@ -31,7 +31,7 @@ class Heartbeats:
         self._state = state
         self._clock_s = clock_s
         self._last_heartbeat_s: dict[EndpointKey, float] = {}
-        self._first_check_s: dict[EndpointKey, float] = {}
+        self._listening_since_s: dict[EndpointKey, float] = {}
         self._unheard_since_s: dict[EndpointKey, float] = {}
         self._last_up_index: dict[EndpointKey, int] = {}
         """The latest State index with an up vote of another node."""
@@ -45,7 +45,7 @@ class Heartbeats:
     def forget(self, fqdn: Name, address: str) -> None:
         for table in (
             self._last_heartbeat_s,
-            self._first_check_s,
+            self._listening_since_s,
             self._unheard_since_s,
             self._last_up_index,
             self._up_voters,
@@ -56,7 +56,7 @@ class Heartbeats:
         """Return the evidence of a heartbeat. Raises ``ProbeFailed`` without one."""
         key = (fqdn, address)
         now_s = self._clock_s()
-        self._first_check_s.setdefault(key, now_s)
+        self._listening_since_s.setdefault(key, now_s)
         self._unheard_since_s.setdefault(key, now_s)
 
         state = self._state()
@@ -67,7 +67,7 @@ class Heartbeats:
 
         # Rule 4: the failed node may have had a later heartbeat than this one, so listen as after a start.
         if any(name not in votes for name in self._up_voters.get(key, ())):
-            self._first_check_s[key] = now_s
+            self._listening_since_s[key] = now_s
             self._unheard_since_s[key] = now_s
         self._up_voters[key] = tuple(name for name, vote in votes.items() if vote.up)
 
@@ -87,7 +87,7 @@ class Heartbeats:
         has_listener_given_up = down_index > self._last_up_index.get(key, 0)
         since_s = self._unheard_since_s[key]
         if is_up_here or has_listener_given_up:
-            since_s = self._first_check_s[key]
+            since_s = self._listening_since_s[key]
         if last_s is not None:
             since_s = max(since_s, last_s)
 

@@ -5,6 +5,7 @@ There is one proposal at a time.
 1. A probe stays pending until the State has this node's vote, so a lost or refused vote is proposed again.
 2. The vote on a stale endpoint, which this node cannot check, is withdrawn with the reason.
 3. An isolated node clears all its votes, and casts none.
+4. After a heartbeat, an unchanged up vote is proposed again if that removes down votes of other nodes.
 
 For example, the leader fails while this node proposes "down". The State still says "up", so the vote is proposed again
 after a short delay (rule 1). If the endpoint has recovered by then, nothing differs, and nothing is proposed.

@@ -398,13 +398,15 @@ class Alarms:
             try:
                 detail = await self._send(receiver, notifications, self._node)
             except NotificationError as error:
-                self._note_failure(receiver.name, delivery, error)
+                self._note_failure(receiver.name, delivery, batch, error)
                 if error.is_permanent:  # it may accept the others
                     continue
                 return
             except Exception:
                 logger.exception("notification.crashed", receiver=receiver.name)
-                self._note_failure(receiver.name, delivery, NotificationError("internal error; see the log"))
+                self._note_failure(
+                    receiver.name, delivery, batch, NotificationError("internal error; see the log")
+                )
                 return
             key = notifications[0].key
             logger.info("notification.sent", receiver=receiver.name, id=key, count=len(batch), detail=detail)
@@ -414,10 +416,15 @@ class Alarms:
         for alarm in alarms:
             self._merge(replace(alarm, delivered=alarm.delivered | {name}))
 
-    def _note_failure(self, name: str, delivery: _Delivery, error: NotificationError) -> None:
+    def _note_failure(
+        self, name: str, delivery: _Delivery, alarms: list[Alarm], error: NotificationError
+    ) -> None:
         delivery.failures += 1
         delivery.next_round = self._round + int(back_off_s(delivery.failures, self._settings()) / ROUND_S)
         logger.warning("notification.send_failed", receiver=name, detail=str(error), failures=delivery.failures)
+        # If the leader reaches no receiver, each alarm about one of them would raise the next, and so would its end.
+        if all(alarm.code == "receiver_failing" for alarm in alarms):
+            return
         faults.begin(
             Fault("receiver_failing", "warning", f"notifications to {name} are failing: {error}", name), name
         )

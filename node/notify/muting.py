@@ -1,9 +1,10 @@
-"""Decides which events of services are not sent.
+"""Decides which events of services and of failed deliveries are not sent.
 
 The end of a problem is muted only if its beginning was. If the beginning is no longer known, the end is sent.
 A recovery during a hold for flapping ends nothing: the state machine reports it again when the hold is over.
 """
 
+from math import inf
 from typing import Literal
 
 from node.notify.grouping import OUTAGE_EVENTS
@@ -11,7 +12,9 @@ from node.state.notification import event_name, event_phase, incident_key
 from node.state.state import Event, State
 
 MuteReason = Literal["maintenance", "drained", "first_verdict", "service_down", "repeated", "flapping"]
-_MAY_BE_MUTED = (*OUTAGE_EVENTS, "endpoint.left", "vote.cast", "vote.withdrawn")
+ABOUT_RECEIVERS = ("notification.failed", "notification.abandoned")
+_MAY_BE_MUTED = (*OUTAGE_EVENTS, *ABOUT_RECEIVERS, "endpoint.left", "vote.cast", "vote.withdrawn")
+_REPETITION_MS = 3_600_000
 
 
 class MutedEvents:
@@ -25,6 +28,8 @@ class MutedEvents:
         """Why each problem that has not ended is muted, by ``incident_key``; None if it was sent."""
         self._flapping: set[tuple[str, str]] = set()
         """The problems in ``_open`` that a hold has kept from ending."""
+        self._failed_at_ms: dict[tuple[str, str], int] = {}
+        """The time of the latest event about a failed delivery, by its kind and receiver."""
 
     def find_reason(self, state: State, number: int) -> MuteReason | None:
         """Return why the event with this number is not sent, or None."""
@@ -34,7 +39,11 @@ class MutedEvents:
 
     def _read_events(self, state: State) -> None:
         if self._next > state.events_next:  # the State was replaced by one with fewer events
-            self._next, self._reasons, self._open, self._flapping = 0, {}, {}, set()
+            self._next = 0
+            self._reasons.clear()
+            self._open.clear()
+            self._flapping.clear()
+            self._failed_at_ms.clear()
 
         first = first_number(state)
         older = []
@@ -51,6 +60,9 @@ class MutedEvents:
 
     def _follow(self, state: State, number: int, event: Event) -> MuteReason | None:
         """Note the beginning or end of a problem; return why the event is muted."""
+        if event.kind in ABOUT_RECEIVERS:
+            return self._note_failed_delivery(event)
+
         phase = event_phase(event)
         key = incident_key(event)
         if phase == "resolved":
@@ -75,6 +87,17 @@ class MutedEvents:
         if phase == "problem" and not was_sent:
             self._open[key] = reason
         return reason
+
+    def _note_failed_delivery(self, event: Event) -> MuteReason | None:
+        """Mute the event if its receiver had one of the same kind within the preceding hour.
+
+        The news that A has failed may fail at B, which is news for A again, and so on without end.
+        """
+        key = event.kind, event.subject
+        previous_ms = self._failed_at_ms.get(key, -inf)
+        self._failed_at_ms[key] = event.at_ms
+        # The times come from different nodes, so the previous one may lie in the future.
+        return "repeated" if abs(event.at_ms - previous_ms) < _REPETITION_MS else None
 
     def _end(self, event: Event) -> MuteReason | None:
         fail_open = ("service.fail_open_ended", event.subject)

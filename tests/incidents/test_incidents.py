@@ -4,7 +4,7 @@ Set ``QDNS_INCIDENTS_SEEDS`` to a range such as ``100-199`` to run other seeds, 
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
 from random import Random
@@ -12,9 +12,7 @@ from random import Random
 import pytest
 from structlog.testing import capture_logs
 
-from node.notify import alarm_file
 from node.notify.settings import Chat, Mail, Receiver, Subscription, Webhook
-from node.util.faults import faults
 from tests.incidents.alarm_promises import SETTLING_S, check_alarms
 from tests.incidents.cluster import IncidentCluster, now_s
 from tests.incidents.event_promises import RETRY_MAX_S, check_alerts, check_deliveries
@@ -51,18 +49,6 @@ FORMER_SETTINGS = (
 """The nodes start with receivers that differ in one of these ways. They are changed before the first step."""
 
 Note = Callable[[str | None], None]
-
-
-@pytest.fixture(autouse=True)
-def _save_alarms_without_threads(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Save the alarm file in the event loop, because virtual time would not wait for a thread."""
-
-    async def run_at_once(_subject: object, call: Callable[[], None]) -> None:
-        call()
-
-    monkeypatch.setattr(alarm_file, "run_in_own_thread", run_at_once)
-    yield
-    faults.end_all("receiver_failing")
 
 
 async def _fail_services(cluster: IncidentCluster, random: Random, note: Note) -> None:

@@ -448,6 +448,26 @@ def test_timeout_of_slow_mail_server(monkeypatch: pytest.MonkeyPatch) -> None:
     wait_until(ended.is_set, "the connection is closed")
 
 
+@pytest.mark.parametrize(
+    ("kinds", "worst"),
+    [
+        (("quorum.restored", "node.down"), 1),
+        (("node.down", "quorum.lost", "node.down"), 1),
+        (("node.down", "node.down"), 0),
+        (("node.up", "quorum.restored"), 0),
+    ],
+)
+def test_subject_names_the_worst_problem(kinds: tuple[str, ...], worst: int) -> None:
+    notifications = [
+        Notification("prod", local_event(kind, 7, 0, f"ns{number}", "key", detail=f"about ns{number}"))
+        for number, kind in enumerate(kinds)
+    ]
+    message = build_message(Mail("127.0.0.1", 25, "none", "a@b", ("c@d",)), notifications)
+    assert message["Subject"] == f"[prod] {notifications[worst].title} and {len(kinds) - 1} more"
+    for notification in notifications:
+        assert notification.title in message["Subject"] + message.get_content()
+
+
 def test_subject_of_single_event() -> None:
     channel = Mail("127.0.0.1", 25, "none", "a@b", ("c@d",))
     assert build_message(channel, [NOTIFICATION])["Subject"].endswith("192.0.2.10 is down (connection refused)")

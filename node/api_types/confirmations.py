@@ -25,5 +25,5 @@ class Confirmation(Struct):
         doc('why a server has not confirmed, by "NODE", "secondary IP:PORT" or "push target NAME"'),
     ]
     unchecked: Annotated[
-        str, doc("a warning about name servers that were not asked; empty if there are none")
+        str, doc("a warning about name servers that were not checked; empty if there are none")
     ] = ""

@@ -1,5 +1,6 @@
 """The context of an API whose components are stubs."""
 
+import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import reduce
@@ -88,6 +89,7 @@ def _stub_components() -> dict[str, Any]:
                 warnings=(),
                 has_secondaries=lambda _zone: False,
                 find_ns_host=lambda *_: None,
+                ask_primaries=lambda *_: asyncio.sleep(0),
                 find_unchecked=lambda _zones: set(),
             ),
             is_collector_paused=False,

@@ -25,6 +25,7 @@ from node.api.waiting.zones import has_stale_publishers, with_following_zones
 from node.api_types.builders.secondaries import UNSIGNED_TEXT
 from node.api_types.confirmations import Confirmation, ConfirmedServers
 from node.api_types.secondaries import SecondaryLag
+from node.dns.server.secondary_monitor import state_against
 from node.push.desired_rrsets import change_indexes
 from node.state.apply.catalogs import catalog_of
 from node.state.endpoints import describe_replacement
@@ -35,7 +36,6 @@ from node.state.terms import UNWRITABLE
 from node.state.texts.problems import describe_delivery, failure_text
 from node.util.capacity import Holder
 from node.zone.name import Name, format_name, to_text
-from node.zone.serial import is_newer
 
 WAIT_S = 10.0
 """No round of questions begins after this many seconds."""
@@ -43,6 +43,8 @@ _PAUSE_S_MIN = 0.05
 _PAUSE_S_MAX = 0.5
 _ROUND_S = 2.0
 """Seconds that the last round for secondaries may take; a silent one needs 1.5 s."""
+_PRIMARY_S = 2 * _ROUND_S
+"""Seconds in which the SOA's primary must show a change, or it is called unchecked."""
 
 
 async def confirm(
@@ -70,7 +72,11 @@ async def confirm(
             break
         await asyncio.sleep(_PAUSE_S_MIN)
         state = context.state().whole
-    nodes, secondaries, targets = await _ask_servers(context, client, state, own, ends_s)
+    primary_s = min(_PRIMARY_S, ends_s + _ROUND_S - time.monotonic())
+    (nodes, secondaries, targets), _ = await asyncio.gather(
+        _ask_servers(context, client, state, own, ends_s),
+        context.dns.monitor.ask_primaries(state, own, primary_s),
+    )
     if is_stale:
         for name in nodes.confirmed:
             nodes.unconfirmed[name] = "some services and ALIAS records have yet to follow the change"
@@ -90,7 +96,7 @@ async def confirm(
 
 
 def describe_unchecked_servers(context: ApiContext, zones: Iterable[Name]) -> str:
-    """Return a warning about the name servers of these zones that a wait does not ask; empty if there are none."""
+    """Return a warning about the name servers of these zones that a wait has not checked; empty for none."""
     servers = sorted(map(format_name, context.dns.monitor.find_unchecked(zones)))
     if not servers:
         return ""
@@ -225,7 +231,7 @@ def _describe_lag(lag: SecondaryLag, goal_serial: int) -> str:
     if lag.serial is None:
         return "it does not answer" if lag.state == "unreachable" else f"it does not serve {lag.zone}"
     # A secondary that is ahead of the cluster transfers nothing.
-    if lag.state == "ahead" or (lag.state == "behind" and is_newer(goal_serial, lag.serial)):
+    if state_against(lag, goal_serial) in ("ahead", "behind"):
         return f"it has serial {lag.serial} of {lag.zone}; the cluster has {lag.cluster_serial}"
     return ""
 

@@ -17,11 +17,13 @@ from node.dns.server.requester import Requester
 from node.dns.sockets import ListenAddress, read_address
 from node.dns.tsig import SharedKey
 from node.dns_client import SERVFAIL, BadResponse, build_query, read_response
+from node.state.model.zone_settings import zone_settings
 from node.state.name_servers import is_foreign, name_servers_at, own_addresses
 from node.state.state import State, is_served, parent_zone
 from node.util.egress import EgressPolicy
 from node.zone.name import Name
 from node.zone.rrset import SOA
+from node.zone.serial import is_newer
 
 logger = structlog.get_logger()
 
@@ -30,7 +32,9 @@ QUERIES_MAX = 256
 ZONES_MAX = 256
 ANSWER_S = 0.75
 PERIOD_S = 10.0
+_PRIMARY_PAUSE_S = 0.2
 WARNINGS_MAX = 20
+_NOT_ASKED = (0, False)
 _BURST = 32
 """More queries at once may overflow the socket of a secondary."""
 
@@ -55,6 +59,10 @@ class SecondaryMonitor:
         self._settings = settings
         self._now_ms = now_ms
         self._surveys = asyncio.Semaphore(4)
+        self._primary_surveys = asyncio.Semaphore(4)
+        """Apart from ``_surveys``, so that silent primaries cannot make a wait fail."""
+        self._primary_results: dict[Name, tuple[int, bool]] = {}
+        """By zone: the newest log index that a wait has asked the SOA's primary for, and whether it had that data."""
         self._rest: list[Name] = []
         self._suspects: dict[str, Name] = {}
         """The secondaries that had a problem in the last check, each with one zone that showed it."""
@@ -107,15 +115,68 @@ class SecondaryMonitor:
         return is_listed or self._egress.is_node(address, PORT)
 
     def find_unchecked(self, names: Iterable[Name]) -> set[Name]:
-        """Return the name servers of these zones whose names are outside our zones, so that no survey asks them."""
+        """Return the name servers of these zones that may lack a change although a wait has succeeded.
+
+        Their names are outside our zones, or they are the SOA's primary and have not passed ``ask_primaries``.
+        """
         state = self._state()
-        return {
+        served = [name for name in names if name in state.zones and is_served(state, name)]
+        unchecked = {
             server
-            for name in names
-            if name in state.zones and is_served(state, name) and not why_internal(state, name)
+            for name in served
+            if not why_internal(state, name)
             for server in name_servers_at(state.zones[name], name)
             if own_addresses(state, server) is None and not self._is_known(state, name, server)
         }
+        for name in served:
+            _, has_changes = self._primary_results.get(name, _NOT_ASKED)
+            if not has_changes and self._find_primary(state, name):
+                unchecked.add(_primary_name(state, name))
+        return unchecked
+
+    def _find_primary(self, state: State, name: Name) -> list[ListenAddress]:
+        """Return the addresses of the SOA's primary, if it is a name server that no other part of a wait asks."""
+        settings = self._settings()
+        targets = find_name_servers(
+            state, name, settings.own_addresses, self._egress, (), only_primary=True
+        ).targets
+        if not targets:
+            return []
+        # One address stands for the server: the configuration often has only the IPv4 address.
+        configured = {target.host for target in configured_targets(state, name, settings)}
+        addresses = own_addresses(state, _primary_name(state, name)) or []
+        view = self._delegations.views.get(name, ParentView())
+        return (
+            []
+            if any(address in configured or self._is_node(view, address) for address in addresses)
+            else targets
+        )
+
+    async def ask_primaries(self, goal: State, names: Iterable[Name], wait_s: float) -> None:
+        """Give each SOA's primary ``wait_s`` seconds to show its serial in ``goal``, for ``find_unchecked``.
+
+        It may be a secondary, or a node behind NAT that cannot be reached from inside, so a wait does not depend on
+        it. This runs in the API's event loop.
+        """
+        pending = await asyncio.to_thread(lambda: [name for name in names if self._find_primary(goal, name)])
+        results = dict.fromkeys(pending, False)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(wait_s):
+                while pending:
+                    lags_by_zone = await self._survey(pending, self._primary_surveys, self._find_primary)
+                    del pending[: len(lags_by_zone)]
+                    for name, lags in lags_by_zone.items():
+                        # It is enough that one address answers, as the nodes may lack IPv6.
+                        states = {state_against(lag, goal.zones[name].serial) for lag in lags} - {"unreachable"}
+                        results[name] = states == {"current"}
+                        if "behind" in states:
+                            pending.append(name)
+                    if pending:
+                        await asyncio.sleep(_PRIMARY_PAUSE_S)
+        for name, has_changes in results.items():
+            # The wait for an older change may end later, and says nothing about a newer one.
+            former = self._primary_results.get(name, _NOT_ASKED)
+            self._primary_results[name] = max(former, (goal.index, has_changes))
 
     def _is_known(self, state: State, name: Name, server: Name) -> bool:
         """Return whether a lookup has shown a name server to be a node or a configured secondary."""
@@ -227,9 +288,10 @@ class SecondaryMonitor:
         """Keep ``warnings`` up to date, until cancelled."""
         while True:
             await asyncio.sleep(PERIOD_S)
-            for name in list(self._holders):  # a copy, as the API's thread adds zones
+            for name in [*self._holders, *self._primary_results]:  # a copy, as the API's thread adds zones
                 if name not in self._state().zones:
-                    del self._holders[name]
+                    self._holders.pop(name, None)
+                    self._primary_results.pop(name, None)
             if not is_leader():
                 self.warnings = []
                 continue
@@ -269,6 +331,18 @@ class SecondaryMonitor:
         # The delegation checks report a name server that is silent or lame, but up to ten minutes later. So the warning
         # about one that is behind stays when its copy expires, or when a response is lost.
         return lag.state == "behind" or (lag.state != "ahead" and lag.secondary in self._suspects)
+
+
+def _primary_name(state: State, zone: Name) -> Name:
+    """Return the SOA's primary of a zone that also has it in its NS records."""
+    return zone_settings(state.zones[zone]).nameservers[0]
+
+
+def state_against(lag: SecondaryLag, goal_serial: int) -> str:
+    """Return the state of a server, but "current" if it lacks only changes that came after this serial."""
+    if lag.state == "behind" and lag.serial is not None and not is_newer(goal_serial, lag.serial):
+        return "current"
+    return lag.state
 
 
 async def _ask_serial(requester: Requester, target: ListenAddress, zone: Name, key: SharedKey | None) -> Serial:

@@ -12,6 +12,7 @@ import dns.opcode
 import dns.rcode
 import dns.rrset
 import pytest
+from structlog.testing import capture_logs
 
 from node import dns_client
 from node.api.waiting import all_servers
@@ -32,6 +33,7 @@ from tests.support.api.fake_cluster import Api
 from tests.support.api.internet import NEW, ONE, OTHER, PARENT, SERVERS, TWO, Internet, set_nodes
 from tests.support.dns.log import KEYS
 from tests.support.probe.virtual_time import run_virtually
+from tests.support.push.memory_target import until
 
 ZONE = from_text("first.com")
 PATH = "/v1/zones/first.com/rrsets"
@@ -76,6 +78,13 @@ class Setup:
     def add_own_secondary(self) -> None:
         self.put(OWN_SECONDARY, "A", OTHER)
         self.delegate(OWN_SECONDARY)
+
+    def name_as_primary(self, server: str) -> None:
+        self.put("first.com", "SOA", f"{server} hostmaster.first.com. {self.serial + 1} 7200 900 1209600 60")
+
+    def add_own_primary(self) -> None:
+        self.add_own_secondary()
+        self.name_as_primary(OWN_SECONDARY)
 
     def configure_secondary(self) -> None:
         self.settings = NotifySettings(also=(f"{OTHER}:53",), own_addresses=NODES)
@@ -179,11 +188,19 @@ def test_server_that_only_the_parent_names_gets_no_notify(setup: Setup) -> None:
     assert setup.announce_change() == []
 
 
-def test_primary_of_the_soa_gets_no_notify(setup: Setup) -> None:
+def test_primary_of_the_soa_gets_notify(setup: Setup) -> None:
     setup.delegate(PROVIDER)
-    setup.put("first.com", "SOA", f"{PROVIDER} hostmaster.first.com. 100 7200 900 1209600 60")
+    setup.name_as_primary(PROVIDER)
     setup.internet.check()
-    assert setup.announce_change() == []
+    assert setup.announce_change() == [OTHER]
+
+
+def test_primary_with_a_forbidden_address_is_left_out_without_a_note(setup: Setup) -> None:
+    setup.add_own_primary()
+    setup.put(OWN_SECONDARY, "A", "169.254.169.254")
+    with capture_logs() as lines:
+        assert setup.announce_change() == []
+    assert lines == []
 
 
 @pytest.mark.parametrize("address", [NEW, "10.0.0.1", "127.0.0.1", "169.254.169.254", "224.0.0.1", "12.0.0.1"])
@@ -280,6 +297,55 @@ def test_each_new_address_is_reported_once(setup: Setup) -> None:
 
 
 # --- waits ----------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("fault", ["silent", "refusing", "behind", "ahead"])
+def test_primary_is_unchecked_only_if_it_lacks_the_change(
+    setup: Setup, monkeypatch: pytest.MonkeyPatch, fault: str
+) -> None:
+    setup.add_own_primary()
+    setup.put("web.first.com", "A", NEW)
+    setup.answer = setup.serial + 1
+    assert "not checked" not in setup.wait_warning()
+    assert "name servers" not in setup.api.get(f"/v1/cached?server={NEW}").json()["unchecked"]
+
+    monkeypatch.setattr(all_servers, "_PRIMARY_S", 0.3)
+    answers = {"silent": None, "refusing": dns.rcode.REFUSED, "behind": setup.serial, "ahead": setup.serial + 9}
+    setup.answer = answers[fault]
+    setup.put("web.first.com", "TXT", '"new"')
+    assert "not checked (ns5.first.com)" in setup.wait_warning()
+    assert "not checked (ns5.first.com)" in setup.api.get(f"/v1/cached?server={NEW}").json()["unchecked"]
+    assert setup.watch(setup.answer) == []
+
+
+def test_primary_has_time_for_its_transfer(setup: Setup) -> None:
+    async def transfer_late() -> None:
+        asking = asyncio.create_task(setup.monitor.ask_primaries(setup.api.cluster.state, [ZONE], 60))
+        await until(lambda: bool(setup.queried), "the primary is asked")
+        setup.answer = setup.serial
+        await asking
+
+    setup.add_own_primary()
+    setup.answer = setup.serial - 1
+    asyncio.run(transfer_late())
+    assert setup.monitor.find_unchecked([ZONE]) == set()
+
+
+def test_wait_for_an_older_change_does_not_vouch_for_the_primary(setup: Setup) -> None:
+    setup.add_own_primary()
+    older = setup.api.cluster.state
+    setup.put("web.first.com", "A", NEW)
+    asyncio.run(setup.monitor.ask_primaries(setup.api.cluster.state, [ZONE], 60))
+    setup.answer = older.zones[ZONE].serial
+    asyncio.run(setup.monitor.ask_primaries(older, [ZONE], 60))
+    assert setup.monitor.find_unchecked([ZONE]) == {from_text(OWN_SECONDARY)}
+
+
+def test_wait_does_not_ask_another_address_of_a_node_that_is_the_primary(setup: Setup) -> None:
+    setup.add_own_primary()
+    setup.put(OWN_SECONDARY, "A", ONE, OTHER)
+    assert "not checked" not in setup.wait_warning()
+    assert setup.queried == []
 
 
 def test_wait_names_the_provider_and_does_not_ask_it(setup: Setup) -> None:

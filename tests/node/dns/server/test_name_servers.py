@@ -5,9 +5,11 @@ import socket
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from ipaddress import ip_network
+from unittest.mock import Mock
 
 import pytest
 from immutables import Map
+from msgspec.structs import replace
 
 from node.cluster.delegation_checks import DelegationChecks
 from node.dns.message import notify_message
@@ -17,7 +19,7 @@ from node.dns.server.notify import NotifySender, NotifySettings
 from node.dns.server.requester import Requester
 from node.dns.server.secondary_monitor import SecondaryMonitor
 from node.dns.sockets import ListenAddress
-from node.state.state import State
+from node.state.state import State, is_loaded
 from node.util.egress import EgressPolicy
 from node.util.faults import faults
 from node.zone.name import from_text
@@ -29,6 +31,8 @@ from tests.support.probe.virtual_time import run_virtually
 
 GOOD = from_text("good.")
 WIDE = from_text("wide0.")
+NODE = "192.0.2.1"
+"""The address of the SOA's primary in all these zones."""
 SECONDARY = "203.0.113.9"
 Sent = list[tuple[float, str]]
 
@@ -68,6 +72,17 @@ def test_private_glue_of_another_zone_gets_no_notify() -> None:
     assert "private" in found.left_out
 
 
+def test_primary_of_a_secondary_zone_gets_no_notify() -> None:
+    def find_primary(state: State) -> list[ListenAddress]:
+        return name_servers.find_name_servers(state, GOOD, (), EgressPolicy(), (), only_primary=True).targets
+
+    state = crowded_state(0)
+    assert find_primary(state) == [ListenAddress(NODE, 53)]
+    secondary = replace(state, secondary_zones=Map({GOOD: Mock()}))
+    assert is_loaded(secondary, GOOD)
+    assert find_primary(secondary) == []
+
+
 def simulate(
     monkeypatch: pytest.MonkeyPatch, state: State, script: Callable[[NotifySender, Sent], Awaitable[None]]
 ) -> Sent:
@@ -85,7 +100,9 @@ def simulate(
         return response
 
     async def main() -> None:
-        notifier = NotifySender(NotifySettings(), lambda: state, lambda: True, EgressPolicy())
+        notifier = NotifySender(
+            NotifySettings(own_addresses=frozenset({NODE})), lambda: state, lambda: True, EgressPolicy()
+        )
         try:
             await script(notifier, sent)
         finally:

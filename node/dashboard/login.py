@@ -88,11 +88,18 @@ def open_linked_page(_context: ApiContext, request: Request) -> Response:
 
 
 def _render_login_problem(problem: Problem, state: State) -> Response:
-    """Offer the login with a token if the cluster could not store the session of a user."""
+    """Show the form again if the node is starting, or offer a token if it could not store the session of a user."""
     if problem.status != 503 or problem.code == "busy":
         return render_problem_page(problem, state)
+    is_starting = problem.code == "not_ready"
+    sentence = "This node is starting. Try again in a moment, or use another node." if is_starting else ""
     return render_template(
-        "login.html.j2", status_code=503, sentence="", has_users=True, needs_token=True, oidc=None
+        "login.html.j2",
+        status_code=503,
+        sentence=sentence,
+        has_users=True,
+        needs_token=not is_starting,
+        oidc=None,
     )
 
 

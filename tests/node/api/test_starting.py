@@ -5,9 +5,11 @@ from typing import Any
 
 import pytest
 
+from node.api.context import ATTEMPTS_MAX
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
 from node.state.state import State
+from raft.consensus.halt import Halt
 from raft.proposal import NotCommitted, Outcome
 from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body, digest_of
@@ -185,3 +187,44 @@ def test_local_client_of_a_node_without_a_leader_only_reads(cluster: FakeCluster
 
     refused = api.put(MISSING, json={"rdatas": ["192.0.2.1"]})
     assert "no contact with a leader since it started" in refused.text
+
+
+@pytest.fixture(name="replaying")
+def _replaying(api: Api) -> Api:
+    api.put("/v1/tokens/ci", json=body("admin")).raise_for_status()
+    api.cluster.replica = replace(api.cluster.replica, ready=False, applied_index=5, commit_index=9)
+    return api
+
+
+@pytest.mark.parametrize(
+    ("change", "status", "word"),
+    [
+        ({}, 503, "911"),
+        ({"ready": True}, 401, "badauth"),
+        ({"commit_index": 5}, 401, "badauth"),
+        ({"halt": Halt(6, "the disk is full")}, 401, "badauth"),
+    ],
+)
+def test_unknown_token_is_not_refused_during_the_replay(
+    replaying: Api, change: dict[str, Any], status: int, word: str
+) -> None:
+    replaying.cluster.replica = replace(replaying.cluster.replica, **change)
+    assert replaying.get("/v1/zones", headers=bearer("qdns_later_00")).status_code == status
+    assert replaying.get("/nic/update", headers=bearer("qdns_later_00")).text == f"{word}\n"
+
+
+def test_attempts_count_during_the_replay(replaying: Api) -> None:
+    statuses = [
+        replaying.get("/v1/zones", headers=bearer("qdns_ci_00")).status_code for _ in range(ATTEMPTS_MAX + 1)
+    ]
+    assert statuses == [503] * ATTEMPTS_MAX + [429]
+
+
+@pytest.mark.parametrize(
+    "fields", [{"token": "qdns_later_00"}, {"user": "ann", "password": "a later password"}]
+)
+def test_login_page_says_that_the_node_is_starting(replaying: Api, fields: dict[str, str]) -> None:
+    page = replaying.call("POST", "/login", data=fields)
+    assert page.status_code == 503
+    assert "This node is starting." in page.text
+    assert "A token still works" not in page.text

@@ -8,7 +8,7 @@ from msgspec import Struct
 from node.api_types.field_types import Source, Timestamp, doc
 from node.state.terms import Severity
 
-ReceiverCondition = Literal["new", "unused", "ok", "failing", "unreadable"]
+ReceiverCondition = Literal["new", "unused", "ok", "failing", "alert_lost", "unreadable"]
 
 
 class NotifyStatus(Struct):
@@ -24,7 +24,8 @@ class NotifyStatus(Struct):
     state: Annotated[
         ReceiverCondition,
         msgspec.Meta(
-            description="new: not active yet; unused: nothing was delivered yet; unreadable: this node cannot use it"
+            description="new: not active yet; unused: nothing was delivered yet; "
+            "alert_lost: the last alert was dropped or missed some recipients; unreadable: this node cannot use it"
         ),
     ]
     failures: int

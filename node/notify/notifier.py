@@ -25,7 +25,7 @@ from node.notify.settings import Chat, Mail, NotifierSettings, Receiver, Receive
 from node.notify.webhook import send_webhook
 from node.state.model.command import Command
 from node.state.model.command_types import NotificationOutcome, ReportNotification
-from node.state.notification import Notification, NotificationError, local_event
+from node.state.notification import DROPPED, PARTLY_DELIVERED, Notification, NotificationError, local_event
 from node.state.state import Accepted, State
 from node.util.faults import Fault, faults
 from node.util.tasks import start_task
@@ -177,7 +177,7 @@ class Notifier:
         except PartlyAcceptedError as error:
             # With retries, one deleted mailbox would give the others copies for a day, and hold back new alerts.
             logger.warning("notification.recipients_rejected", receiver=receiver.name, detail=str(error))
-            return str(error)
+            return f"{PARTLY_DELIVERED}: {error}"
 
     async def _send_with_links(
         self, receiver: Receiver, notifications: Sequence[Notification], node: str
@@ -259,7 +259,7 @@ class Notifier:
         age_s = (self._wall_ms() - step.events[-1].at_ms) / 1000
         if step.progress.failures and age_s > self._settings.give_up_s:
             await self._report(
-                schedule, "abandoned", step.next, f"not accepted within {age_s / 3600:.0f} hours"
+                schedule, "abandoned", step.next, f"{DROPPED}: not accepted within {age_s / 3600:.0f} hours"
             )
             return
         notifications = tuple(group_events(self._settings.cluster, step.events))
@@ -288,7 +288,7 @@ class Notifier:
         failures = step.progress.failures + 1
         logger.warning("notification.send_failed", receiver=name, detail=detail, failures=failures)
         if error.is_permanent and failures >= _PERMANENT_FAILURES_MAX:
-            await self._report(schedule, "abandoned", step.next, detail)
+            await self._report(schedule, "abandoned", step.next, f"{DROPPED}: {detail}")
         else:
             await self._report(schedule, "failed", step.progress.next, detail)
 

@@ -15,7 +15,7 @@ from node.api_types.times import format_time
 from node.config.schema import NotifyTable
 from node.notify.settings import ReceiverStatus, Subscription
 from node.state.apply.sealed_tables import RECEIVER
-from node.state.notification import NotificationError
+from node.state.notification import NotificationError, has_lost_alert
 from node.state.state import ReceiverProgress, State
 
 
@@ -51,6 +51,8 @@ def _describe_progress(progress: ReceiverProgress | None) -> ReceiverCondition:
         return "new"
     if progress.failures:
         return "failing"
+    if has_lost_alert(progress):
+        return "alert_lost"
     return "ok" if progress.delivered else "unused"
 
 

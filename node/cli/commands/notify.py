@@ -28,6 +28,7 @@ from node.util.addresses import parse_url
 _STATES = {
     "ok": "● ok",
     "failing": "✕ failing",
+    "alert_lost": "! alert lost",
     "new": "◐ new",
     "unused": "◐ unused",
     "unreadable": "✕ unreadable",

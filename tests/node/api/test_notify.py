@@ -1,5 +1,7 @@
 """Who is told of events, over HTTP."""
 
+import pytest
+
 from node.notify.settings import ReceiverStatus, Subscription
 from node.state.notification import NotificationError
 from node.state.state import ReceiverProgress
@@ -20,6 +22,17 @@ def test_receiver_without_a_delivery_is_not_called_ok(cluster: FakeCluster) -> N
     rows = (ReceiverStatus("ops", "webhook", "hooks.example.net", ReceiverProgress(7, 9)),)
     reply = Api(cluster, notifier__status=lambda: rows).get("/v1/notify").json()
     assert [row["state"] for row in reply["items"]] == ["unused"]
+
+
+@pytest.mark.parametrize("detail", ["an alert was dropped: HTTP 400", "an alert missed some recipients: bob"])
+def test_lost_alert_is_shown(cluster: FakeCluster, detail: str) -> None:
+    rows = (ReceiverStatus("ops", "mail", "bob", ReceiverProgress(7, 9, detail=detail, delivered=1)),)
+    api = Api(cluster, notifier__status=lambda: rows)
+    assert api.get("/v1/notify").json()["items"][0]["state"] == "alert_lost"
+    assert detail in api.get("/settings/notifications").text
+    (problem,) = (row for row in api.get("/v1/status").json()["problems"] if row["subject"] == "ops")
+    assert problem["severity"] == "note"
+    assert detail in problem["text"]
 
 
 def test_list_receivers(cluster: FakeCluster) -> None:

@@ -5,18 +5,21 @@ import itertools
 from typing import Any
 
 import pytest
+from immutables import Map
 from structlog.testing import capture_logs
 
 from node.health.check import Check
 from node.health.service import Endpoint, Service
 from node.notify.mail import PartlyAcceptedError
+from node.notify.muting import MutedEvents
 from node.notify.notifier import Notifier
 from node.notify.schedule import assignment_order
 from node.notify.settings import Chat, NotifierSettings, Receiver, Subscription, Webhook
 from node.state.apply.notification_progress import RECEIVERS_MAX
 from node.state.model.command import CastVotes, ChangeZone, Command, HealthVote, PutService, PutZone
 from node.state.model.command_types import PutRRset, ReportNotification, SetMaintenance
-from node.state.notification import NotificationError
+from node.state.notification import NotificationError, has_lost_alert, local_event
+from node.state.state import State
 from node.util.faults import faults
 from node.zone.name import from_text
 from raft.proposal import Committed, Outcome
@@ -173,8 +176,55 @@ def test_mail_that_some_recipients_got_is_not_repeated() -> None:
         run_notifiers(world, scenario)
     assert len(world.attempts) == 1
     assert world.log.state.receivers["mail"].failures == 0
-    assert world.log.state.receivers["mail"].detail == str(world.error)
+    assert world.log.state.receivers["mail"].detail == f"an alert missed some recipients: {world.error}"
     assert [line["detail"] for line in lines if line["log_level"] == "warning"] == [str(world.error)]
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        PartlyAcceptedError("rejected bob"),
+        NotificationError("HTTP 400", is_permanent=True),
+        NotificationError("HTTP 503"),
+    ],
+)
+def test_lost_alert_is_remembered_until_the_next_delivery(error: NotificationError) -> None:
+    world = World(MAIL)
+    world.error = error
+
+    async def scenario() -> None:
+        world.log.vote("192.0.2.1", up=False)
+        await asyncio.sleep(100)
+        world.wall_ms += 25 * 3_600_000
+        await asyncio.sleep(600)
+        assert has_lost_alert(world.log.state.receivers["mail"])
+        world.error = None
+        world.log.vote("192.0.2.1", up=True)
+        await asyncio.sleep(60)
+        assert not has_lost_alert(world.log.state.receivers["mail"])
+
+    run_notifiers(world, scenario)
+
+
+@pytest.mark.parametrize(
+    ("kind", "receiver", "minute", "reason"),
+    [
+        ("notification.failed", "ops", 159, "repeated"),
+        ("notification.failed", "ops", 99, "repeated"),
+        ("notification.failed", "ops", 160, None),
+        ("notification.failed", "ops", 0, None),
+        ("notification.failed", "mail", 101, None),
+        ("notification.abandoned", "ops", 101, None),
+    ],
+)
+def test_failure_is_muted_within_an_hour_of_the_same(
+    kind: str, receiver: str, minute: int, reason: str | None
+) -> None:
+    first = local_event("notification.failed", 1, 100 * 60_000, "ops", "first")
+    second = local_event(kind, 2, minute * 60_000, receiver, "second")
+    state = State(events=Map({0: first, 1: second}), events_next=2)
+    assert MutedEvents().find_reason(state, 0) is None
+    assert MutedEvents().find_reason(state, 1) == reason
 
 
 def test_test_fails_if_a_recipient_is_rejected() -> None:

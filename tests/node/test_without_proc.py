@@ -71,7 +71,7 @@ def test_a_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(subprocess, "Popen", hiding)
     with Process(tmp_path, '[dns]\nlisten = ["127.0.0.1:{port}"]\n') as node:
         monkeypatch.undo()
-        wait_until(lambda: ask("127.0.0.1", node.port, "ns1.example.org") == {"192.0.2.53"}, "it answers")
+        wait_until(lambda: ask("127.0.0.1", node.port, "ns1.example.org") == {"127.0.0.53"}, "it answers")
         assert node.process is not None
         seen = Path(f"/proc/{node.process.pid}/root/proc")
         assert list(seen.iterdir()) == []

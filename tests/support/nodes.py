@@ -54,7 +54,7 @@ udp_workers = {udp_workers}
 name        = "example.org"
 nameservers = ["ns1.example.org"]
 records     = \"\"\"
-ns1 300 A 192.0.2.53
+ns1 300 A 127.0.0.53
 \"\"\"
 
 [health]

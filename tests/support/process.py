@@ -28,7 +28,7 @@ data_dir = "{folder}/data"
 [[zones]]
 name        = "example.org"
 nameservers = ["ns1.example.org"]
-records     = "ns1 A 192.0.2.53"
+records     = "ns1 A 127.0.0.53"
 
 [log]
 format = "json"

@@ -40,7 +40,7 @@ listen = ["{{address}}:5300"]
 [[zones]]
 name        = "example.org"
 nameservers = ["ns1.example.org"]
-records     = "ns1 300 A 192.0.2.53"
+records     = "ns1 300 A 127.0.0.53"
 """
 
 

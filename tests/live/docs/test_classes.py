@@ -17,7 +17,7 @@ from tests.support.shell import user_shell
 pytestmark = [pytest.mark.live, pytest.mark.safety, pytest.mark.xdist_group("fixed ports")]
 
 PAGE = ROOT / "docs" / "reference" / "classes.md"
-CLIENTS = {"127.1.0.1": "10.0.0.5", "127.2.0.1": "192.0.2.53", "127.1.9.1": "10.0.0.5"}
+CLIENTS = {"127.1.0.1": "10.0.0.5", "127.2.0.1": "127.0.0.53", "127.1.9.1": "10.0.0.5"}
 
 
 class SubnetResolver(Unbound):
@@ -63,7 +63,7 @@ def test_unbound_validates_and_caches_by_scope(tmp_path: Path, udp_workers: int)
             assert [(each, True) for each in CLIENTS.values()] == [ask(resolver.port, each) for each in CLIENTS]
             qdns("class set office 127.2.0.0/16")
             assert [ask(node.port, each)[0] for each in ("127.1.0.1", "127.2.0.1")] == [
-                "192.0.2.53",
+                "127.0.0.53",
                 "10.0.0.5",
             ]
             assert ask(resolver.port, "127.1.200.1") == ("10.0.0.5", True), "the whole scope is cached"

@@ -24,7 +24,7 @@ UNPACKED = ROOT / ".ci" / "resolved" / "root"
 """The files of Debian's packages systemd-resolved and libsystemd-shared."""
 STUB = "127.0.0.53"
 UPSTREAM = "10.99.100.9"
-ANSWER = {"192.0.2.53"}
+ANSWER = {"127.0.0.53"}
 
 pytestmark = [
     pytest.mark.live,

@@ -80,7 +80,7 @@ def expect_answer(node: Process) -> None:
     The machine may be slow, so a query is repeated if it gets no response at all.
     """
     responses = (ask("127.0.0.1", node.port, "ns1.example.org") for _ in range(10))
-    assert next(rdatas for rdatas in responses if rdatas is not None) == {"192.0.2.53"}
+    assert next(rdatas for rdatas in responses if rdatas is not None) == {"127.0.0.53"}
 
 
 def wait_for_exit(node: Process) -> int:

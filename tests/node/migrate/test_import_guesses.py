@@ -7,6 +7,8 @@ import pytest
 from tests.support.cli.results import RunCommands
 from tests.support.import_sources import HEAD, UNSUPPORTED_FILES, write
 
+FULL_STRING = "k" * 255
+
 
 @pytest.mark.parametrize(
     ("files", "told"),
@@ -68,3 +70,22 @@ def test_notes_have_real_names(run_commands: RunCommands) -> None:
     assert done.code == 0
     assert "probably mail.example.net" in done.out
     assert "taken from the name of its file" in done.out
+
+
+@pytest.mark.parametrize(
+    ("text", "code"),
+    [
+        pytest.param(f'"{FULL_STRING}" rest\\;', 0, id="cPanel"),
+        pytest.param(f'"{FULL_STRING}" {FULL_STRING} rest', 0, id="three strings"),
+        pytest.param(f'"{FULL_STRING[2:]}é" rest', 0, id="full in bytes"),
+        pytest.param(f'"{FULL_STRING[2:]}\\;" rest', 3, id="full only in characters"),
+        pytest.param(f'"{FULL_STRING}k" rest', 3, id="too long"),
+        pytest.param(f'"{FULL_STRING}" two words', 3, id="blank"),
+        pytest.param(f'"{FULL_STRING}" rest; t=s', 3, id="semicolon"),
+        pytest.param(f'( "{FULL_STRING}" {FULL_STRING}; t=s\n rest )', 3, id="semicolon in the middle"),
+    ],
+)
+def test_quotes_may_be_missing_only_after_full_strings(run_commands: RunCommands, text: str, code: int) -> None:
+    write({"a.test.db": f"{HEAD}key TXT {text}\n"})
+    for done in run_commands("import a.test.db --yes", "zone import a.test.db --yes"):
+        assert done.code == code, done

@@ -89,3 +89,18 @@ def test_quotes_may_be_missing_only_after_full_strings(run_commands: RunCommands
     write({"a.test.db": f"{HEAD}key TXT {text}\n"})
     for done in run_commands("import a.test.db --yes", "zone import a.test.db --yes"):
         assert done.code == code, done
+
+
+@pytest.mark.parametrize("command", ["import", "zone import"])
+def test_file_name_of_windows_is_trusted(run_commands: RunCommands, command: str) -> None:
+    write({"a.test.dns": HEAD})
+    (done,) = run_commands(f"{command} a.test.dns --yes")
+    assert done.code == 0, done
+
+
+@pytest.mark.parametrize(("name", "root"), [("CACHE.dns", "."), ("cache.dns", "@"), ("samples/CACHE.DNS", ".")])
+def test_root_hints_of_windows_are_ignored(run_commands: RunCommands, name: str, root: str) -> None:
+    hints = f"{root} NS a.root-servers.net.\r\na.root-servers.net. A 192.0.2.4\r\n"
+    write({"zones/a.test.zone": HEAD, f"zones/{name}": hints})
+    (done,) = run_commands("import zones --yes")
+    assert done.code == 0, done

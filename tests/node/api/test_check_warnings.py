@@ -159,3 +159,20 @@ def test_write_says_if_dns_lacks_it(api: Api, monkeypatch: pytest.MonkeyPatch, i
     response = api.put("/v1/zones/example.org/rrsets/new.example.org/A", json={"rdatas": ["192.0.2.9"]})
     assert response.status_code == 200
     assert ("still gives the old answers" in response.headers.get("Qdns-Warning", "")) != is_answered
+
+
+@pytest.mark.parametrize(
+    ("prefix", "type_", "rdata", "expected"),
+    [
+        ("_sip._tls.@.", "SRV", "1 1 443 sip.example.net.", "has the label @"),
+        ("help.", "CNAME", "www.@", "has the label @"),
+        ("help.", "CNAME", "https://desk.example.net/", "looks like a URL"),
+        ("help.", "CNAME", "192.0.2.1/desk", "looks like a URL"),
+        ("help.", "MX", "10 mail.example.net/", "looks like a URL"),
+        ("help.", "NS", "ns.example.net/", "looks like a URL"),
+    ],
+)
+def test_misspelled_name_is_a_warning(api: Api, prefix: str, type_: str, rdata: str, expected: str) -> None:
+    (warning,) = put(api, prefix, type_, rdata)
+    assert expected in warning
+    assert expected in " ".join(checked(api))

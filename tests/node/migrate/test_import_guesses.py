@@ -104,3 +104,12 @@ def test_root_hints_of_windows_are_ignored(run_commands: RunCommands, name: str,
     write({"zones/a.test.zone": HEAD, f"zones/{name}": hints})
     (done,) = run_commands("import zones --yes")
     assert done.code == 0, done
+
+
+@pytest.mark.parametrize("command", ["import", "zone import"])
+def test_misspelled_names_are_imported_with_a_warning(run_commands: RunCommands, command: str) -> None:
+    write({"a.test.zone": f"{HEAD}_sip.@ TXT x\nhelp CNAME https://desk.example.net/\n"})
+    (done,) = run_commands(f"{command} a.test.zone --yes")
+    assert done.code == 0
+    assert "has the label @" in done.out
+    assert "looks like a URL" in done.out

@@ -147,3 +147,19 @@ def test_agrees_with_named_checkzone(extra_line: str, tmp_path: Path) -> None:
 def test_name_that_hides_a_wildcard(extra_line: str, cause: str | None) -> None:
     warning = f"warning: www.wild.example.com.: {cause}, and the wildcard *.wild.example.com. does not answer"
     assert [text[: len(warning)] for text in check(f"{GOOD}{extra_line}\n")] == ([warning] if cause else [])
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        r"a\001\@b TXT x",
+        r"a\@b TXT x",
+        "x CNAME 1.0/25.2.0.192.in-addr.arpa.",
+        "x CNAME 1.office/a.2.0.192.in-addr.arpa.",
+        "x CNAME 1.0/25.reverse.example.net.",
+        f"x CNAME {'a' * ord('/')}.example.net.",
+        "_ipp._tcp PTR print/scan._ipp._tcp.example.net.",
+    ],
+)
+def test_unusual_name_is_not_called_a_mistake(line: str) -> None:
+    assert check(f"{GOOD}\n{line}\n") == []

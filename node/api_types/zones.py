@@ -12,6 +12,12 @@ ZoneKind = Literal["primary", "secondary", "catalog"]
 DelegationState = Literal["delegated", "lame", "differs", "elsewhere", "missing", "internal", "unknown"]
 DsState = Literal["matches", "missing", "wrong", "none", "unknown"]
 
+MAIL_FOLLOWS_WEB = (
+    "is a service or an ALIAS, so mail goes to the same servers as the website; "
+    "unless they all accept mail, give the mail server a name of its own"
+)
+"""The end of a finding that ``qdns doctor`` leaves out, because such an MX record can be right."""
+
 
 class ZoneSummary(Struct):
     """A zone in the status."""

@@ -16,7 +16,7 @@ import click
 from node.api_types.node_status import NodeStatus
 from node.api_types.problem_summary import ENDPOINT_CODES, ZONE_CODES, merge_problems
 from node.api_types.status import ClusterStatus
-from node.api_types.zones import ListedZone, ZoneCheck
+from node.api_types.zones import MAIL_FOLLOWS_WEB, ListedZone, ZoneCheck
 from node.cli.api_address import segment
 from node.cli.errors import ExitCode, Failure, os_reason
 from node.cli.main import Command
@@ -404,7 +404,7 @@ def check_zones(session: Session, status: ClusterStatus) -> Iterator[CheckResult
 
 
 def _zone_errors(zone: str, checked: ZoneCheck) -> Iterator[CheckResult]:
-    items = checked.items
+    items = [finding for finding in checked.items if not finding.text.endswith(MAIL_FOLLOWS_WEB)]
     for finding in items[:3]:
         text = f"{finding.name} {finding.type or ''}".rstrip() + f": {finding.text}"
         yield CheckResult(f"zone {zone}", "warning", text, f"qdns zone check {zone}")

@@ -20,7 +20,7 @@ from node.cli.stored_login import mark_dev_running
 from node.config.reader import loads
 from raft.storage.journal import WalJournal
 from tests.node.cli.fake import Serve, complete, problem
-from tests.support.cli.results import Qdns
+from tests.support.cli.results import Qdns, RunCommands
 from tests.support.process import Process
 from tests.support.wait import wait_until
 
@@ -252,3 +252,26 @@ def test_raft_ports_of_nodes_that_joined_later(
 
     assert {result.subject for result in results} == {f"Raft port of {name}" for name in tested}
     assert all(result.verdict == "warning" and "firewall" in result.hint for result in results)
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["record set example.org ALIAS www.example.org", "service create example.org 192.0.2.1 --check none"],
+)
+def test_only_the_zone_check_says_that_mail_follows_the_website(
+    run_commands: RunCommands, command: str
+) -> None:
+    finding = "is a service or an ALIAS"
+    *_, before = run_commands(
+        "record set example.org MX 0 Example.org.",
+        "record set lists.example.org MX 0 www.example.org.",
+        "zone check example.org",
+    )
+    assert finding not in before.out
+
+    write, check, status, doctor = run_commands(command, "zone check example.org", "status", "doctor --json")
+    assert f"warning: example.org MX: example.org {finding}" in check.out
+    assert finding not in write.err
+    assert finding not in status.out
+    assert "zone example.org" in doctor.out
+    assert finding not in doctor.out

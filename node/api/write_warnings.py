@@ -1,6 +1,6 @@
 """Warnings about records and endpoints that are not served as a client may expect."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import takewhile
 
 from msgspec.structs import replace
@@ -202,6 +202,11 @@ def iter_no_undo_warnings(state: State) -> Iterator[str]:
     entry = find_entry(state.audit, state.index)
     if entry is not None and not is_undoable(entry):
         yield f"{NO_UNDO}{_NO_UNDO_REASONS.get(read_changes(entry).missing, '')}"
+
+
+def sort_warnings(warnings: Iterable[str]) -> list[str]:
+    """Return the warnings with the one about a missing undo first, because only the first few are shown."""
+    return sorted(warnings, key=lambda warning: not warning.startswith(NO_UNDO))
 
 
 def iter_failback_warnings(state: State, steps: Sequence[Command]) -> Iterator[str]:

@@ -20,7 +20,7 @@ from node.api.v1.audit import (
     read_entry_filter,
 )
 from node.api.v1.bulk import change_row, try_plan
-from node.api.write_warnings import NO_UNDO
+from node.api.write_warnings import NO_UNDO, sort_warnings
 from node.api_types.field_types import Row
 from node.api_types.times import format_time
 from node.dashboard.layout import form, page, redirect_with_message, render_page
@@ -162,7 +162,7 @@ def _undo_page(context: ApiContext, request: Request) -> Response:
         kept=[change for change in row.changes if change.change == "left"],
         sent={"plan": row.plan},
         submit_label="Undo this change",
-        write_warnings=request.warnings[:CHANGES_SHOWN],
+        write_warnings=sort_warnings(request.warnings)[:CHANGES_SHOWN],
     )
 
 

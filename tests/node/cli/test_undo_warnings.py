@@ -4,6 +4,8 @@ from pathlib import Path
 
 import pytest
 
+from node.api.dispatch import WARNINGS_MAX
+from node.api.v1 import audit as audit_routes
 from node.cli.session import Session
 from node.state.changes import audit
 from node.state.model.command import PutZone
@@ -62,3 +64,18 @@ def test_warning_comes_before_the_write(
     run_commands(command.format(file=file, creation=cluster.state.index))
     assert SHOP not in cluster.state.zones
     assert printed_before == [NO_UNDO]
+
+
+def test_other_warnings_do_not_hide_it(
+    cluster: FakeCluster, run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run_commands("zone create shop.test --ns ns.example.net")
+    creation = cluster.state.index
+    others = [f"other warning {number}" for number in range(WARNINGS_MAX)]
+    monkeypatch.setattr(audit_routes, "iter_failback_warnings", lambda *_: others)
+    monkeypatch.setattr(audit, "ENTRY_BYTES_MAX", 200)
+
+    page = Api(cluster).get(f"/undo/{creation}").text.lower()
+    assert page.index("cannot be undone") < page.index(others[0])
+    (result,) = run_commands(f"undo {creation} --yes")
+    assert result.err.startswith(NO_UNDO)

@@ -179,6 +179,11 @@ class ServiceSummary(Struct):
         names = () if "CNAME" in self.types else {host.name for host in self.hosts}
         return [key for key in self.published if key not in names]
 
+    @property
+    def published_endpoint_count(self) -> int:
+        """The number of endpoints in the answer, which may also have fallbacks."""
+        return len({row.address for row in self.endpoints if row.presence != "gone"}.intersection(self.answer))
+
     def addresses_of(self, endpoint: EndpointRow) -> list[EndpointRow]:
         """Return the present addresses of an endpoint that is a host name."""
         return [row for row in self.endpoints if row.host == endpoint.address and row.presence != "gone"]

@@ -186,7 +186,7 @@ def _describe_failure(problem: StatusProblem, service: ServiceSummary) -> tuple[
     )
     return (
         title,
-        f"{service.fqdn} now points to {pluralize(len(service.answer), 'other endpoint')}.",
+        f"{service.fqdn} now points to {pluralize(service.published_endpoint_count, 'other endpoint')}.",
         cause,
     )
 

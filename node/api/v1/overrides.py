@@ -578,7 +578,7 @@ def _maintenance_proposal(command: SetMaintenance) -> Proposal:
         row: Row = {"service": format_name(command.fqdn), "maintenance": None}
         if stored is not None:
             counted = counted_states(stored)
-            published = [key for key in stored.published if key in counted or key not in stored.hosts]
+            published = [key for key in stored.published if key in counted]
             counts = {"published": len(published), "endpoints": len(counted)}
             row |= counts | {"maintenance": maintenance_row(stored.maintenance)}
         return write_response(state, accepted, MaintenanceChanged, **row)

@@ -258,3 +258,14 @@ def test_undrain_says_that_a_crashed_server_waits(
 
     cluster.vote(FAR, True, fqdn=FQDN)
     assert (FAR not in answer(cluster)) == is_told
+
+
+def test_fallback_is_not_counted_as_an_endpoint(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    run_commands(f"service set {NAME} --fallback 192.0.2.99")
+    for address in (ONE, TWO, FAR):
+        cluster.vote(address, False, fqdn=FQDN)
+    assert answer(cluster) == {"192.0.2.99"}
+
+    listed, maintenance = run_commands("service list", f"service maintenance {NAME} on")
+    assert "0 of 4" in listed.out
+    assert "0 of 4 in DNS" in maintenance.out

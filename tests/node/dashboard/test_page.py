@@ -272,3 +272,15 @@ def test_ago() -> None:
             (5, None),
         )
     ] == ["0s", "59s", "1m", "1h 1m", "2d 3h", ""]
+
+
+def test_home_does_not_count_a_fallback_as_an_endpoint(api: Api) -> None:
+    path = "/v1/services/www.example.org"
+    definition = api.get(path).json()["definition"]
+    api.put(
+        path, json=definition | {"separate_families": True, "fallback": ["2001:db8::99"]}
+    ).raise_for_status()
+    api.cluster.vote("192.0.2.10", True)
+    api.cluster.vote("2001:db8::12", False)
+    assert "2001:db8::99" in api.cluster.state.services[WWW].published
+    assert "now points to 2 other endpoints" in text(api.get("/").text)

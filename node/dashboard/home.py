@@ -23,6 +23,7 @@ from node.dashboard.badges import Badge, frozen_badge, health_badge
 from node.dashboard.layout import as_sentence, find_names, page, render_page, url_part
 from node.dashboard.sentences import activity_lines
 from node.dashboard.traffic import read_range, summarize
+from node.health.terms import PING_ADVICE
 from node.probe.history import uptime_percent
 from node.state.changes.older_events import iter_kept_events
 from node.state.state import ZoneView
@@ -143,6 +144,7 @@ def _iter_banners(status: ClusterStatus, names: set[str]) -> Iterator[ProblemBan
     services = {service.fqdn: service for service in status.services}
     zones = {zone.zone for zone in status.zones}
     failing = set()
+    has_ping_advice = False
     # Among problems of one severity, those of services come first: users notice them.
     for problem in sorted(
         merge_problems(status),
@@ -163,6 +165,10 @@ def _iter_banners(status: ClusterStatus, names: set[str]) -> Iterator[ProblemBan
         cause = ""
         if service is not None and problem.code in ("endpoint_down", "service_down", "fail_open"):
             title, text, cause = _describe_failure(problem, service)
+        # The node and each of its services report this long advice.
+        if has_ping_advice:
+            text = text.replace(f": {PING_ADVICE}", "")
+        has_ping_advice |= PING_ADVICE in text
         target = _next_page(problem, is_service=service is not None, is_zone=problem.subject in zones)
         command = "" if join(problem.next[1:]).startswith(target.commands) else join(problem.next)
         yield ProblemBanner(

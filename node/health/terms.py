@@ -42,6 +42,10 @@ HealthVerdict = Literal["up", "down", "undecided"]
 
 
 MEMBERS_MAX = 99
+PING_ADVICE = (
+    'write "net.ipv4.ping_group_range = 0 2147483647" to /etc/sysctl.d/60-ping.conf, '
+    'and run "sysctl -p /etc/sysctl.d/60-ping.conf"'
+)
 EVIDENCE_CHARACTERS_MAX = 300
 """Maximum length of each text in a health vote."""
 RATE_LIMITED = "HTTP 429 (rate limited)"

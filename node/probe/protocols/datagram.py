@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from node.dns_client import BadResponse, ReceivedResponse, build_query, read_response, with_random_id
 from node.health.check import Check
-from node.health.terms import is_ipv6
+from node.health.terms import PING_ADVICE, is_ipv6
 from node.probe.protocols.tcp import explain_connect_error
 from node.probe.protocols.transport import REPEAT_S, TRIES
 from node.probe.result import NO_ANSWER, ProbeFailed, Progress
@@ -94,10 +94,7 @@ async def probe_udp(check: Check, address: str, progress: Progress) -> str:
 
 _ECHO_REQUEST = {socket.AF_INET: 8, socket.AF_INET6: 128}
 _ECHO_REPLY = {socket.AF_INET: 0, socket.AF_INET6: 129}
-_NOT_PERMITTED = (
-    "this node may not ping: write `net.ipv4.ping_group_range = 0 2147483647` to /etc/sysctl.d/60-ping.conf, "
-    "and run `sysctl -p /etc/sysctl.d/60-ping.conf`"
-)
+_NOT_PERMITTED = f"this node may not ping: {PING_ADVICE}"
 
 
 async def probe_icmp(address: str, progress: Progress) -> str:

@@ -13,9 +13,12 @@ from node.dashboard import home
 from node.dashboard.layout import as_sentence, redirect_with_message, time_since
 from node.dashboard.line_chart import line_chart
 from node.health.service import Endpoint
+from node.health.terms import PING_ADVICE
+from node.metrics.counters import ProbeSummary
 from node.monitoring.context import Token
 from node.monitoring.problem_rows import problem_row
 from node.state.model.command import PutEndpoint
+from node.state.model.command_types import WithdrawnVote, WithdrawVotes
 from tests.support.api.fake_cluster import CLOSED_PORT, NOW_MS, WWW, Api, FakeCluster
 from tests.support.api.forms import fields, send
 from tests.support.api.pages import text
@@ -284,3 +287,16 @@ def test_home_does_not_count_a_fallback_as_an_endpoint(api: Api) -> None:
     api.cluster.vote("2001:db8::12", False)
     assert "2001:db8::99" in api.cluster.state.services[WWW].published
     assert "now points to 2 other endpoints" in text(api.get("/").text)
+
+
+def test_home_gives_the_ping_advice_once(cluster: FakeCluster) -> None:
+    reason = f"this node may not ping: {PING_ADVICE}"
+    cluster.vote("192.0.2.10", True)
+    for node in ("ns1", "ns2"):
+        cluster.do(WithdrawVotes(node, (WithdrawnVote(WWW, "192.0.2.10", reason),)))
+    api = Api(cluster, prober__summary=lambda: ProbeSummary(stale=1, why_stale=reason))
+
+    shown = text(api.get("/").text)
+    assert shown.count("may not ping") >= 2
+    assert shown.count("ping_group_range") == 1
+    assert "`" not in shown

@@ -19,6 +19,7 @@ from node.api_types.status import ClusterStatus
 from node.api_types.zones import MAIL_FOLLOWS_WEB, ListedZone, ZoneCheck
 from node.cli.api_address import segment
 from node.cli.errors import ExitCode, Failure, os_reason
+from node.cli.machine.systemd import BACKUP_SERVICE, has_backup_failed
 from node.cli.main import Command
 from node.cli.node_lookup import dns_server, is_own_node_behind_nat
 from node.cli.options import client_options
@@ -189,6 +190,13 @@ def _set_aside_copies(config: "Config") -> Iterator[CheckResult]:
     with contextlib.suppress(OSError):  # the check of the data directory says why
         for copy in list_copies(config.data_dir):
             yield CheckResult("set aside", "ok", f"{copy.path}: {size(copy.size())}")
+
+
+def check_backups() -> Iterator[CheckResult]:
+    """Check the hourly backups of this machine, whichever cluster the other checks are about."""
+    if has_backup_failed(TIMEOUT_S):
+        hint = f"see why: journalctl -u {BACKUP_SERVICE}; retry: systemctl start {BACKUP_SERVICE}"
+        yield CheckResult("backups", "warning", "the last hourly backup on this machine failed", hint)
 
 
 def check_cluster(status: ClusterStatus) -> Iterator[CheckResult]:
@@ -528,6 +536,7 @@ def run_checks(session: Session) -> Iterator[CheckResult]:
         facts = f" ({'; '.join(failure.facts)})" if failure.facts else ""
         yield CheckResult("cluster", "critical", f"{failure.message}{facts}", failure.hint)
     yield from check_machine(config)
+    yield from check_backups()
     if status is not None:
         yield from check_cluster(status)
         yield from check_nodes(session, config, status)

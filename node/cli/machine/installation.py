@@ -24,7 +24,7 @@ from node.cli.machine import local_cluster
 from node.cli.machine.atomic_files import PRIVATE, NewFile, create_folder, remove_files, unwritable, write_new
 from node.cli.machine.init_attempt import INIT_ATTEMPT
 from node.cli.machine.stored_data import empty_data_dir
-from node.cli.machine.systemd import SERVICE, is_run_by_systemd, systemctl
+from node.cli.machine.systemd import BACKUP_TIMER, SERVICE, is_run_by_systemd, systemctl
 from node.cli.options import combine_options
 from node.cli.output import Printer, write_stderr
 from node.config.errors import ConfigError
@@ -54,7 +54,6 @@ ADMIN_TOKEN: Final = "admin-token"  # noqa: S105 - a file name
 HOME: Final = SEARCH[1].parent
 DATA_HOME: Final = Path("/var/lib/quorumdns")
 BACKUP_HOME: Final = Path("/var/backups/quorumdns")
-BACKUP_TIMER: Final = f"{SERVICE}-backup.timer"
 START_TIMEOUT_S: Final = 120.0
 LEADER_TIMEOUT_S: Final = 30.0
 """Seconds within which a running node must hear from the leader."""

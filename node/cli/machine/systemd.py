@@ -1,4 +1,4 @@
-"""The systemd service that the Debian package installs."""
+"""The systemd units that the Debian package installs."""
 
 import os
 import subprocess
@@ -8,6 +8,8 @@ from typing import Final
 from node.cli.api_address import SEARCH
 
 SERVICE: Final = "quorumdns"
+BACKUP_SERVICE: Final = f"{SERVICE}-backup"
+BACKUP_TIMER: Final = f"{BACKUP_SERVICE}.timer"
 
 
 def is_run_by_systemd(directory: Path) -> bool:
@@ -19,6 +21,22 @@ def is_run_by_systemd(directory: Path) -> bool:
     )
 
 
-def systemctl(*words: str) -> "subprocess.CompletedProcess[str]":
+def has_backup_failed(timeout_s: float) -> bool:
+    """Return whether the backup timer is enabled and the last backup has failed.
+
+    The result is false if systemd is missing or does not answer. systemd forgets a failure at a reboot, and does not
+    count a backup as failed that it skips because the folder is missing.
+    """
+    try:
+        return (
+            systemctl("is-failed", BACKUP_SERVICE, timeout_s=timeout_s).stdout.strip() == "failed"
+            and systemctl("is-enabled", BACKUP_TIMER, timeout_s=timeout_s).returncode == 0
+        )
+    except (OSError, subprocess.TimeoutExpired):
+        return False
+
+
+def systemctl(*words: str, timeout_s: float | None = None) -> "subprocess.CompletedProcess[str]":
     """Run systemctl, and return its exit code and output."""
-    return subprocess.run(["systemctl", *words], capture_output=True, text=True, check=False)  # noqa: S603, S607
+    command = ["systemctl", *words]
+    return subprocess.run(command, capture_output=True, text=True, check=False, timeout=timeout_s)  # noqa: S603

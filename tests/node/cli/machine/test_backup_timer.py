@@ -7,7 +7,8 @@ from unittest.mock import Mock
 import pytest
 
 from node.cli.machine import installation
-from node.cli.machine.installation import BACKUP_TIMER, Installation
+from node.cli.machine.installation import Installation
+from node.cli.machine.systemd import BACKUP_TIMER
 from tests.support.cli.results import Qdns
 
 COMMAND = f"systemctl enable --now {BACKUP_TIMER}"

@@ -58,6 +58,7 @@ nav:
   - Home: index.md
   - tutorial.md
   - concepts.md
+  - limitations.md
   - Guides:
       - Install and upgrade:
           - guides/install.md

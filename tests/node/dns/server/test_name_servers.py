@@ -78,7 +78,7 @@ def test_primary_of_a_secondary_zone_gets_no_notify() -> None:
 
     state = crowded_state(0)
     assert find_primary(state) == [ListenAddress(NODE, 53)]
-    secondary = replace(state, secondary_zones=Map({GOOD: Mock()}))
+    secondary = replace(state, secondary_zones=Map({GOOD: Mock(status="loaded")}))
     assert is_loaded(secondary, GOOD)
     assert find_primary(secondary) == []
 

@@ -32,7 +32,7 @@ def get_cached(context: ApiContext, request: Request) -> Response:
 
     A server is safe to switch off if ``zones`` is not empty, ``published``, ``needed_by`` and ``unchecked`` are, and
     ``cached.left_s`` is 0. The response says nothing about name servers that lack a change: ask ``/v1/confirmation``
-    first.
+    first, on the same node.
     """
     server = request.query.get("server", "")
     after_index = read_count(request, "after", 0)

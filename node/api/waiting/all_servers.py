@@ -43,8 +43,6 @@ _PAUSE_S_MIN = 0.05
 _PAUSE_S_MAX = 0.5
 _ROUND_S = 2.0
 """Seconds that the last round for secondaries may take; a silent one needs 1.5 s."""
-_PRIMARY_S = 2 * _ROUND_S
-"""Seconds in which the SOA's primary must show a change, or it is called unchecked."""
 
 
 async def confirm(
@@ -72,10 +70,9 @@ async def confirm(
             break
         await asyncio.sleep(_PAUSE_S_MIN)
         state = context.state().whole
-    primary_s = min(_PRIMARY_S, ends_s + _ROUND_S - time.monotonic())
     (nodes, secondaries, targets), _ = await asyncio.gather(
         _ask_servers(context, client, state, own, ends_s),
-        context.dns.monitor.ask_primaries(state, own, primary_s),
+        context.dns.monitor.ask_primaries(state, own, is_limited=context.has_zone_view),
     )
     if is_stale:
         for name in nodes.confirmed:

@@ -32,6 +32,8 @@ QUERIES_MAX = 256
 ZONES_MAX = 256
 ANSWER_S = 0.75
 PERIOD_S = 10.0
+PRIMARY_S = 2.0
+"""Seconds that a wait gives the SOA's primary. Keep it below ``caches.LATE_S``, or each wait may restart the TTLs."""
 _PRIMARY_PAUSE_S = 0.2
 WARNINGS_MAX = 20
 _NOT_ASKED = (0, False)
@@ -59,8 +61,8 @@ class SecondaryMonitor:
         self._settings = settings
         self._now_ms = now_ms
         self._surveys = asyncio.Semaphore(4)
-        self._primary_surveys = asyncio.Semaphore(4)
-        """Apart from ``_surveys``, so that silent primaries cannot make a wait fail."""
+        self._primary_surveys = {False: asyncio.Semaphore(4), True: asyncio.Semaphore(2)}
+        """By whether the client is limited. Silent primaries must not occupy ``_surveys``, or waits would fail."""
         self._primary_results: dict[Name, tuple[int, bool]] = {}
         """By zone: the newest log index that a wait has asked the SOA's primary for, and whether it had that data."""
         self._rest: list[Name] = []
@@ -152,26 +154,34 @@ class SecondaryMonitor:
             else targets
         )
 
-    async def ask_primaries(self, goal: State, names: Iterable[Name], wait_s: float) -> None:
-        """Give each SOA's primary ``wait_s`` seconds to show its serial in ``goal``, for ``find_unchecked``.
+    async def ask_primaries(self, goal: State, names: Iterable[Name], *, is_limited: bool = False) -> None:
+        """Give the SOA's primary of each zone ``PRIMARY_S`` to show its serial in ``goal``, for ``find_unchecked``.
 
         It may be a secondary, or a node behind NAT that cannot be reached from inside, so a wait does not depend on
-        it. This runs in the API's event loop.
+        it. ``is_limited`` says that the client is limited to zones. This runs in the API's event loop.
         """
         pending = await asyncio.to_thread(lambda: [name for name in names if self._find_primary(goal, name)])
         results = dict.fromkeys(pending, False)
+        silent: set[str] = set()
+
+        def find_targets(state: State, name: Name) -> list[ListenAddress]:
+            return [target for target in self._find_primary(state, name) if str(target) not in silent]
+
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(wait_s):
+            async with asyncio.timeout(PRIMARY_S):
                 while pending:
-                    lags_by_zone = await self._survey(pending, self._primary_surveys, self._find_primary)
-                    del pending[: len(lags_by_zone)]
+                    lags_by_zone = await self._survey(pending, self._primary_surveys[is_limited], find_targets)
+                    lagging = []
                     for name, lags in lags_by_zone.items():
                         # It is enough that one address answers, as the nodes may lack IPv6.
-                        states = {state_against(lag, goal.zones[name].serial) for lag in lags} - {"unreachable"}
-                        results[name] = states == {"current"}
-                        if "behind" in states:
-                            pending.append(name)
-                    if pending:
+                        silent.update(lag.secondary for lag in lags if lag.state == "unreachable")
+                        states = {state_against(lag, goal.zones[name].serial) for lag in lags}
+                        if states - {"current", "unreachable"}:
+                            lagging.append(name)
+                        else:
+                            results[name] = "current" in states
+                    pending = pending[len(lags_by_zone) :] + lagging
+                    if lagging:
                         await asyncio.sleep(_PRIMARY_PAUSE_S)
         for name, has_changes in results.items():
             # The wait for an older change may end later, and says nothing about a newer one.

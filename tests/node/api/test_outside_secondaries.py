@@ -15,7 +15,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from node import dns_client
-from node.api.waiting import all_servers
+from node.api.waiting import all_servers, caches
 from node.cluster.delegation_checks import INTERVAL_S, PERIOD_S, RETRY_S, ZONES_PER_ROUND
 from node.dns.server import secondary_monitor
 from node.dns.server.name_servers import TARGETS_MAX
@@ -309,7 +309,7 @@ def test_primary_is_unchecked_only_if_it_lacks_the_change(
     assert "not checked" not in setup.wait_warning()
     assert "name servers" not in setup.api.get(f"/v1/cached?server={NEW}").json()["unchecked"]
 
-    monkeypatch.setattr(all_servers, "_PRIMARY_S", 0.3)
+    monkeypatch.setattr(secondary_monitor, "PRIMARY_S", 0.3)
     answers = {"silent": None, "refusing": dns.rcode.REFUSED, "behind": setup.serial, "ahead": setup.serial + 9}
     setup.answer = answers[fault]
     setup.put("web.first.com", "TXT", '"new"')
@@ -320,7 +320,7 @@ def test_primary_is_unchecked_only_if_it_lacks_the_change(
 
 def test_primary_has_time_for_its_transfer(setup: Setup) -> None:
     async def transfer_late() -> None:
-        asking = asyncio.create_task(setup.monitor.ask_primaries(setup.api.cluster.state, [ZONE], 60))
+        asking = asyncio.create_task(setup.monitor.ask_primaries(setup.api.cluster.state, [ZONE]))
         await until(lambda: bool(setup.queried), "the primary is asked")
         setup.answer = setup.serial
         await asking
@@ -331,13 +331,33 @@ def test_primary_has_time_for_its_transfer(setup: Setup) -> None:
     assert setup.monitor.find_unchecked([ZONE]) == set()
 
 
+def test_time_for_the_primary_does_not_restart_the_ttls() -> None:
+    assert secondary_monitor.PRIMARY_S + 1 <= caches.LATE_S
+
+
+def test_silent_address_of_the_primary_is_not_asked_again(
+    setup: Setup, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    setup.add_own_primary()
+    setup.put(OWN_SECONDARY, "A", OTHER, NEW)
+    answers = {NEW: ["unreachable", "unreachable"], OTHER: [setup.serial - 1, setup.serial]}
+
+    async def ask_serial(_requester: Requester, target: ListenAddress, *_: object) -> object:
+        return answers[target.host].pop(0)
+
+    monkeypatch.setattr(secondary_monitor, "_ask_serial", ask_serial)
+    asyncio.run(setup.monitor.ask_primaries(setup.api.cluster.state, [ZONE]))
+    assert answers == {NEW: [], OTHER: []}
+    assert setup.monitor.find_unchecked([ZONE]) == set()
+
+
 def test_wait_for_an_older_change_does_not_vouch_for_the_primary(setup: Setup) -> None:
     setup.add_own_primary()
     older = setup.api.cluster.state
     setup.put("web.first.com", "A", NEW)
-    asyncio.run(setup.monitor.ask_primaries(setup.api.cluster.state, [ZONE], 60))
+    asyncio.run(setup.monitor.ask_primaries(setup.api.cluster.state, [ZONE]))
     setup.answer = older.zones[ZONE].serial
-    asyncio.run(setup.monitor.ask_primaries(older, [ZONE], 60))
+    asyncio.run(setup.monitor.ask_primaries(older, [ZONE]))
     assert setup.monitor.find_unchecked([ZONE]) == {from_text(OWN_SECONDARY)}
 
 

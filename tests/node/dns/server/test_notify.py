@@ -38,7 +38,7 @@ ZONES = zones(
     }
 )
 EXAMPLE = from_text("example.")
-NODES = frozenset({"203.0.113.2", "2001:db8::2", "203.0.113.3"})
+NODES = frozenset({"192.0.2.1", "203.0.113.2", "2001:db8::2", "203.0.113.3"})
 """With these as the addresses of nodes, no message leaves loopback."""
 
 
@@ -301,7 +301,7 @@ def test_unreachable_secondary_does_not_delay_others() -> None:
             for each in (unanswered, reachable)
         ]
         also = tuple(f"127.0.0.1:{each.get_extra_info('sockname')[1]}" for each in transports)
-        settings = NotifySettings(also, answer_s=60, batch_max=8)
+        settings = NotifySettings(also, own_addresses=NODES, answer_s=60, batch_max=8)
         notifier = NotifySender(settings, lambda: State(zones=Map(many)), lambda: True, EgressPolicy())
         notifier.became_leader()
         async with asyncio.timeout(30):

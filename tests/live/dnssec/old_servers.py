@@ -11,7 +11,7 @@ ZONE = "example.org"
 TEXT = """$TTL 60
 @ SOA ns1 host 1 3600 600 604800 60
 @ NS ns1
-ns1 A 192.0.2.1
+ns1 A 127.0.0.53
 *.wild A 192.0.2.2
 insecure.empty NS ns.example.net.
 """

@@ -27,7 +27,7 @@ ZONE = """\
 $TTL 300
 @ SOA ns1 host 2026010101 3600 600 604800 60
 @ NS ns1
-ns1 A 192.0.2.53
+ns1 A 127.0.0.53
 www A 192.0.2.80 ; rack 4
 * CNAME www
 sub NS ns.sub

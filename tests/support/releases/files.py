@@ -73,7 +73,10 @@ def describe(record: bytes, applied: Applied) -> str:
     else:
         outcome = f"{'changed' if result.changed else 'unchanged'} {result.serial or '-'}"
     checksums = f"{zlib.crc32(_beside_digest(applied)) & 0xFFFF:04x} {snapshot.digest(applied.state)[:10]}"
-    return f"{applied.state.index} {command_name(record)} {outcome} {applied.steps} {checksums}"
+    # A later version can read an entry that was too new for the release, but refuses it all the same.
+    is_too_new = record.startswith(REGULAR) and record[1:2] > bytes((applied.state.format,))
+    command = "unreadable" if is_too_new else command_name(record)
+    return f"{applied.state.index} {command} {outcome} {applied.steps} {checksums}"
 
 
 def _beside_digest(applied: Applied) -> bytes:

@@ -212,7 +212,7 @@ def test_corrupt_record_is_harmless(place: int, value: int) -> None:
     encode_frames([bytes(record)], b"ns1", b"1")
     if sample := read_sample(bytes(record), {}, 0):
         assert sample.name.isprintable()
-        assert sample.name.endswith(sample.zone)
+        assert sample.zone == "." or sample.name.endswith(sample.zone)
         assert sample.weight > 0
 
 

@@ -26,7 +26,7 @@ from node.state.model.secondary_types import (
     SerialConfirmation,
     UpdateTimers,
 )
-from node.state.model.zone_settings import zone_settings
+from node.state.model.zone_settings import soa_settings
 from node.state.shares import fits_share
 from node.state.state import Refused, Result, State, count_publishers, is_catalog, iter_publishers, zone_above
 from node.util.addresses import is_server
@@ -329,7 +329,7 @@ def _after_failure(draft: Draft, secondary: SecondaryState) -> SecondaryState:
     """Retry after 2, 8, 32 ... seconds, at most after the SOA retry, and a last time before the zone expires."""
     name = secondary.spec.name
     now_ms = draft.entry.at_ms
-    settings = zone_settings(draft.state.zones[name])
+    settings = soa_settings(draft.state.zones[name])
     if not secondary.failures:
         _add_event(draft, "zone.refresh_failed", name, problem=secondary.problem)
     backoff_s = 2 * 4 ** min(secondary.failures, 10)
@@ -348,7 +348,7 @@ def _after_failure(draft: Draft, secondary: SecondaryState) -> SecondaryState:
 
 def _expire(draft: Draft, secondary: SecondaryState) -> SecondaryState:
     name = secondary.spec.name
-    expire_s = zone_settings(draft.state.zones[name]).expire_s
+    expire_s = soa_settings(draft.state.zones[name]).expire_s
     _add_event(draft, "zone.expired", name, expire_s=str(expire_s), problem=secondary.problem)
     return replace(secondary, status="expired")
 
@@ -394,13 +394,13 @@ def is_overdue(state: State, secondary: SecondaryState, now_ms: int) -> bool:
 
 def refresh_interval_ms(zone: Zone) -> int:
     """Return the time from a successful check to the next."""
-    settings = zone_settings(zone)
+    settings = soa_settings(zone)
     return _interval_ms(min(settings.refresh_s, settings.expire_s))
 
 
 def expiry_ms(state: State, secondary: SecondaryState) -> int:
     """Return when a zone expires without a further refresh."""
-    return secondary.refreshed_ms + 1000 * zone_settings(state.zones[secondary.spec.name]).expire_s
+    return secondary.refreshed_ms + 1000 * soa_settings(state.zones[secondary.spec.name]).expire_s
 
 
 def _interval_ms(seconds: int) -> int:

@@ -57,6 +57,13 @@ def zone_settings(zone: Zone) -> ZoneSettings:
     return settings_of(soa, nameservers_of(servers))
 
 
+def soa_settings(zone: Zone) -> ZoneSettings:
+    """Like ``zone_settings``, but without the cost of reading the NS records, of which there may be many."""
+    soa = zone.get(zone.name, SOA)
+    assert soa is not None
+    return settings_of(soa)
+
+
 def nameservers_of(servers: RRset) -> tuple[Name, ...]:
     """Return the names in NS records."""
     return tuple(from_wire(rdata) for rdata in servers.rdatas)

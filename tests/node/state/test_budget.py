@@ -22,7 +22,7 @@ from scripts.bench.support.entry_shapes import KEYRING, NOW_S, SETTINGS, SHAPES,
 from tests.support import tenant_requests
 from tests.support.api import fake_cluster as api
 from tests.support.state.budget import apply_counting_calls
-from tests.support.tenant_requests import HttpRequest, Records, TenantCluster, TenantRequest, Update
+from tests.support.tenant_requests import HttpRequest, Records, TenantCluster, TenantRequest, Transfer, Update
 
 HOST = from_text("host", ZONE)
 
@@ -45,10 +45,12 @@ FULL_RRSET = HttpRequest(
 ONE_MORE = {"dnsName": "www.tenant.test", "recordType": "MX", "targets": mail_servers(1, 999)}
 ADDITIONS = HttpRequest("POST", "/external-dns/records", {"create": [ONE_MORE] * 100})
 UPDATE = Update("tenant.test", "add", (Records("www.tenant.test", "MX", mail_servers(1, 999)),) * 100)
+MANY_SERVERS = Records("copy.corp.test", "NS", tuple(f"ns{number}.example." for number in range(200)))
 
 
 @given(st.lists(tenant_requests.requests(size=200), min_size=2, max_size=4))
 @example([FULL_RRSET, ADDITIONS, UPDATE])
+@example([Transfer("copy.corp.test", (MANY_SERVERS,))] * 2)
 def test_no_entry_of_a_tenant_exceeds_the_budget(requests: list[TenantRequest]) -> None:
     cluster = TenantCluster()
     state = cluster.state

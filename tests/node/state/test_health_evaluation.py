@@ -73,9 +73,10 @@ def check_consistency(state: State) -> None:
     for address, each in service_state.endpoints:
         if each.hold is None:
             continue
-        assert each.hold.kind == "flapping" or (
-            service_state.service.failback.kind != "auto" and each.verdict == "up"
-        )
+        if each.hold.kind == "failback":
+            assert service_state.service.failback.kind != "auto"
+            # The end of a drain calls for new probes, but is no failback.
+            assert each.verdict == "up" or (each.verdict == "undecided" and each.undrained_index)
         assert each.hold.kind == "failback" or service_state.service.flap_limit is not None
         if each.hold.kind == "failback" and service_state.maintenance is None:
             assert address not in service_state.published

@@ -5,6 +5,7 @@ from random import Random
 
 from node.health.fail_open import FailOpen
 from node.health.flap_damping import Failback, FlapLimit
+from node.notify.settings import Chat, Mail, Receiver, Subscription, Webhook
 from node.state.endpoints import iter_voted_endpoints
 from node.state.model.command import (
     AddressReport,
@@ -31,6 +32,13 @@ PROBLEMS = (
     OBSERVED,
     ("signatures_end", "example.org"),
     ("no_address", "www.example.org"),
+)
+HOOK = Receiver("hook", Webhook("https://hooks.example.net/"))
+OTHER_RECEIVERS = (
+    Receiver("mail", Mail("mail.example.net", 25, "none", "dns@example.net", ("ops@example.net",))),
+    Receiver("pager", Chat("pagerduty://key@token"), Subscription(severity="critical")),
+    Receiver("chat", Chat("ntfy://chat.example.net/dns")),
+    Receiver("team", HOOK.channel, Subscription(("service.*", "problem.*"), services=("www.*",))),
 )
 
 

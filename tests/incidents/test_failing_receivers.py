@@ -15,8 +15,7 @@ from node.notify.settings import ReceiverStatus
 from node.state.model.command_types import ReportNotification
 from node.util.faults import Faults
 from tests.incidents.cluster import NODE_NAME, Attempt, IncidentCluster
-from tests.incidents.steps import ClusterSteps
-from tests.incidents.test_incidents import HOOK, OTHER_RECEIVERS
+from tests.incidents.steps import HOOK, OTHER_RECEIVERS, ClusterSteps
 from tests.support.probe.virtual_time import run_virtually
 from tests.support.state.hosts import NODES
 

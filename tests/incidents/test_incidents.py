@@ -12,21 +12,14 @@ from random import Random
 import pytest
 from structlog.testing import capture_logs
 
-from node.notify.settings import Chat, Mail, Receiver, Subscription, Webhook
+from node.notify.settings import Receiver, Subscription, Webhook
 from tests.incidents.alarm_promises import SETTLING_S, check_alarms
 from tests.incidents.cluster import IncidentCluster, now_s
 from tests.incidents.event_promises import RETRY_MAX_S, check_alerts, check_deliveries
-from tests.incidents.steps import PROBLEMS, SERVICES, ClusterSteps, ServiceSteps
+from tests.incidents.steps import HOOK, OTHER_RECEIVERS, PROBLEMS, SERVICES, ClusterSteps, ServiceSteps
 from tests.support.probe.virtual_time import run_virtually
 from tests.support.seeds import read_seeds
 
-HOOK = Receiver("hook", Webhook("https://hooks.example.net/"))
-OTHER_RECEIVERS = (
-    Receiver("mail", Mail("mail.example.net", 25, "none", "dns@example.net", ("ops@example.net",))),
-    Receiver("pager", Chat("pagerduty://key@token"), Subscription(severity="critical")),
-    Receiver("chat", Chat("ntfy://chat.example.net/dns")),
-    Receiver("team", HOOK.channel, Subscription(("service.*", "problem.*"), services=("www.*",))),
-)
 FILTERS = (
     Subscription(("endpoint.*",)),
     Subscription(("endpoint.*", "problem.*"), services=("www.*",)),

@@ -78,7 +78,8 @@ def check_consistency(state: State) -> None:
             # The end of a drain calls for new probes, but is no failback.
             assert each.verdict == "up" or (each.verdict == "undecided" and each.undrained_index)
         assert each.hold.kind == "failback" or service_state.service.flap_limit is not None
-        if each.hold.kind == "failback" and service_state.maintenance is None:
+        # An undecided endpoint may be the last resort. One that is up would lose its hold instead.
+        if each.hold.kind == "failback" and each.verdict == "up" and service_state.maintenance is None:
             assert address not in service_state.published
     node = state.zones[ZONE].node(WWW)
     assert bool(service_state.published) == (node is not None and bool(node.rrsets))

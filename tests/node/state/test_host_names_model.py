@@ -71,7 +71,7 @@ actions = st.one_of(
     steps.map(lambda step: [step]),
     steps.map(lambda step: [step]),
     st.lists(steps, min_size=2, max_size=3).map(lambda batch: [BatchCommand(tuple(batch))]),
-    records.map(lambda step: [StageImport("id", step.zone, 0, step.changes), CommitImport("id", step.zone, 1)]),
+    records.map(lambda step: [StageImport("id", step.zone, 0, step.changes), CommitImport(step.zone, "id", 1)]),
     st.builds(
         lambda name, up: [
             CastVotes(node, (HealthVote(from_text(name), "192.0.2.9", up),)) for node in NODES[:2]
@@ -167,6 +167,11 @@ class Model:
             usable = [key for key in endpoints if not self.is_empty(key)]
         chosen = [key for key in usable if endpoints[key][1]] or usable
         if service.mode == "active-standby" or service.answer == "cname":
+            # A pool whose IPv4 endpoint is not published yet gives way. The model takes the State's word for that.
+            if chosen and chosen[0] in stored.hosts and stored.hosts[chosen[0]].lacks_ipv4:
+                chosen = [
+                    key for key in chosen if any("." in address for address in endpoints[key][0])
+                ] or chosen
             chosen = chosen[:1]
         published = {address for key in chosen for address in endpoints[key][0]}
         return chosen, published, any(is_up for _, is_up in endpoints.values())

@@ -143,7 +143,11 @@ def test_large_zone_is_signed_in_place(rrsets: list[RRset], is_hashed: bool, see
     for part in ([APEX], names[:8], names[8:]):
         zone = table.zones[APEX] = signed_by.with_changes(zone, [parameters] * is_hashed, 2, renewed=part)
         table.writer.publish(dict(table.zones), None, pause)
-        compare(table, seed, 8)
+        # In half an NSEC3 chain, a name may have a record while its parent has none. Such a chain proves nothing, and
+        # for deep names, the two searches for the closest encloser may then end at different records.
+        has_deep_names = any(len(list(iter_labels(name))) > 3 for name in names)
+        if not (is_hashed and has_deep_names and part == names[:8]):
+            compare(table, seed, 8)
 
 
 @pytest.mark.parametrize("style", ["nsec", "nsec3", "nsec3-opt-out"])

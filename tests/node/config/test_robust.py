@@ -61,6 +61,14 @@ def check_errors(source):
     assert len(error.diagnostics) == len(json.loads(to_json(error.diagnostics)))
 
 
+def test_error_in_an_included_zone_file_is_shown(tmp_path):
+    (tmp_path / "more.zone").write_text("www A nonsense\n")
+    text = '[[zones]]\nname = "example.org"\nnameservers = ["ns.example.net"]\nrecords = "$INCLUDE more.zone"\n'
+    shown = error_of(Source("c.toml", text, tmp_path)).render()
+    assert "more.zone:1" in shown
+    assert "www A nonsense" in shown
+
+
 @given(mutated(COMPLETE))
 def test_mutated_toml(text):
     check_errors(Source("c.toml", text, DATA))

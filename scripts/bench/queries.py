@@ -130,7 +130,8 @@ def make_zone(shape: Shape) -> Zone:
     path = list(iter_ancestors(_below("x", shape)))[-2:0:-1]
     for name in path[: 1 + shape.hashed_labels]:
         owner = Name(b"\x20" + hash_label(name, shape.iterations, salt) + APEX)
-        rrsets.append(_rrset(owner, NSEC3, [parameters + b"\x14" + bytes(20)]))
+        next_hash = owner[1:21]  # as in a real chain, each differs: workers find duplicate proofs by their data
+        rrsets.append(_rrset(owner, NSEC3, [parameters + b"\x14" + next_hash]))
     for rrset in [rrset for rrset in rrsets if rrset.type in (SOA, CNAME, MX, NSEC3)]:
         head = rrset.type.to_bytes(2) + b"\x0d\1"
         # Each has another original TTL, and so is an RRset of its own in a response.

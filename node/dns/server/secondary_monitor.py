@@ -17,7 +17,7 @@ from node.dns.server.requester import Requester
 from node.dns.sockets import ListenAddress, read_address
 from node.dns.tsig import SharedKey
 from node.dns_client import SERVFAIL, BadResponse, build_query, read_response
-from node.state.model.zone_settings import zone_settings
+from node.state.model.zone_settings import soa_settings
 from node.state.name_servers import is_foreign, name_servers_at, own_addresses
 from node.state.state import State, is_served, parent_zone
 from node.util.egress import EgressPolicy
@@ -344,8 +344,8 @@ class SecondaryMonitor:
 
 
 def _primary_name(state: State, zone: Name) -> Name:
-    """Return the SOA's primary of a zone that also has it in its NS records."""
-    return zone_settings(state.zones[zone]).nameservers[0]
+    """Return the name that a zone's SOA record gives as its primary."""
+    return soa_settings(state.zones[zone]).nameservers[0]
 
 
 def state_against(lag: SecondaryLag, goal_serial: int) -> str:

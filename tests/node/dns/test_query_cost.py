@@ -201,6 +201,16 @@ def test_additional_records_that_fit_are_kept_beside_a_large_rrset() -> None:
     assert table.expected(packet(APEX, MX), 1)[0].endswith(bytes((192, 0, 2, 77)))
 
 
+def test_proof_for_two_wildcards_counts_once_towards_truncation() -> None:
+    """The response just fits without its additional records."""
+    shape = Shape(aliases=1, targets=1, addresses=1, signatures=10, target_labels=30)
+    table = AnswerTable({APEX: make_zone(shape)})
+    query = make_queries(shape)["aliases"]
+    (expected,) = table.expected(query, 1)
+    assert len(expected) > 1_200
+    assert table.answer(query) in (None, expected)
+
+
 def signed_zone(iterations: int, salt_bytes: int) -> Zone:
     return Elsewhere(iterations=iterations, salt=b"s" * salt_bytes).sign(zones({"t.": ""})[APEX])
 

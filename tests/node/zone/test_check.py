@@ -113,6 +113,13 @@ def test_number_of_problems_is_limited() -> None:
     assert len(check("".join(f"x{n} CNAME gone{n}\n" for n in range(FINDINGS_MAX * 2)))) == FINDINGS_MAX
 
 
+def test_many_warnings_do_not_hide_an_error() -> None:
+    dangling = "".join(f"x{number} CNAME gone{number}\n" for number in range(FINDINGS_MAX))
+    findings = check(f"{GOOD}\n{dangling}z MX 10 www\n")
+    assert findings[0].startswith("error: z.example.com. MX")
+    assert len(findings) == FINDINGS_MAX
+
+
 @pytest.mark.skipif(shutil.which("named-checkzone") is None, reason="named-checkzone is not installed")
 @pytest.mark.parametrize(
     "extra_line",

@@ -69,6 +69,18 @@ def test_error_in_an_included_zone_file_is_shown(tmp_path):
     assert "www A nonsense" in shown
 
 
+def test_included_files_of_the_same_name_are_told_apart(tmp_path):
+    text = ""
+    for zone, address in (("bad.example", "nonsense"), ("good.example", "192.0.2.1")):
+        (tmp_path / zone).mkdir()
+        (tmp_path / zone / "main.zone").write_text("@ NS ns.example.net.\n$INCLUDE more.zone\n")
+        (tmp_path / zone / "more.zone").write_text(f"www A {address}\n")
+        text += f'[[zones]]\nname = "{zone}"\nfile = "{zone}/main.zone"\n'
+    shown = error_of(Source("c.toml", text, tmp_path)).render()
+    assert "bad.example/more.zone:1" in shown
+    assert "www A nonsense" in shown
+
+
 @given(mutated(COMPLETE))
 def test_mutated_toml(text):
     check_errors(Source("c.toml", text, DATA))

@@ -27,7 +27,7 @@ from node.dns_client import LookupFailed
 from node.state.apply.push_targets import TARGET
 from node.state.model.command_types import Target
 from node.util.egress import EgressPolicy
-from node.zone.name import from_text
+from node.zone.name import Name, from_text
 from tests.support.api.authentication import bearer, with_token
 from tests.support.api.fake_cluster import Api
 from tests.support.api.internet import NEW, ONE, OTHER, PARENT, SERVERS, TWO, Internet, set_nodes
@@ -349,6 +349,35 @@ def test_silent_address_of_the_primary_is_not_asked_again(
     asyncio.run(setup.monitor.ask_primaries(setup.api.cluster.state, [ZONE]))
     assert answers == {NEW: [], OTHER: []}
     assert setup.monitor.find_unchecked([ZONE]) == set()
+
+
+def test_waits_of_limited_clients_do_not_keep_others_from_the_primary(
+    setup: Setup, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    setup.add_own_primary()
+    state = setup.api.cluster.state
+
+    async def call_at_once(function: Callable[[], object]) -> object:
+        return function()
+
+    async def never_answer(*_: object) -> None:
+        await asyncio.Event().wait()
+
+    async def wait_beside_customers() -> set[Name]:
+        with monkeypatch.context() as silence:
+            silence.setattr(secondary_monitor, "_ask_serial", never_answer)
+            silence.setattr(secondary_monitor, "PRIMARY_S", 60)
+            waits = [setup.monitor.ask_primaries(state, [ZONE], is_limited=True) for _ in range(10)]
+            customers = asyncio.gather(*waits)
+            await asyncio.sleep(1)
+        setup.answer = setup.serial
+        await setup.monitor.ask_primaries(state, [ZONE])
+        unchecked = setup.monitor.find_unchecked([ZONE])
+        await customers
+        return unchecked
+
+    monkeypatch.setattr(asyncio, "to_thread", call_at_once)  # virtual time does not wait for threads
+    assert run_virtually(wait_beside_customers) == set()
 
 
 def test_wait_for_an_older_change_does_not_vouch_for_the_primary(setup: Setup) -> None:

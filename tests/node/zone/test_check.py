@@ -3,6 +3,7 @@
 import shutil
 import subprocess
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -111,6 +112,18 @@ def test_missing_soa_and_ns() -> None:
 
 def test_number_of_problems_is_limited() -> None:
     assert len(check("".join(f"x{n} CNAME gone{n}\n" for n in range(FINDINGS_MAX * 2)))) == FINDINGS_MAX
+
+
+def test_check_pauses_between_many_warnings_of_few_names() -> None:
+    def count_pauses(records_per_name: int) -> int:
+        text = "".join(
+            f"x{name} MX {number} gone{number}\n" for name in range(20) for number in range(records_per_name)
+        )
+        pause = Mock()
+        check_zone(parse(text, ORIGIN, 300).rrsets, ORIGIN, pause)
+        return pause.call_count
+
+    assert count_pauses(200) >= count_pauses(1) + 4
 
 
 def test_many_warnings_do_not_hide_an_error() -> None:

@@ -116,9 +116,9 @@ class ConfigDraft(Findings):
     def __init__(self, data: Mapping[str, Any], base: Path) -> None:
         super().__init__()
         self.base = base
+        """Directory where relative paths start."""
         self.zone_directories: dict[KeyPath, Path] = {}
         """For each table of a zone, the directory at which the paths of $INCLUDE start."""
-        """Directory where relative paths start."""
         faults = DocumentErrors()
         root = read_table(Root, data, self, faults)
         self.data = {} if root is None else data

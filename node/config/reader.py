@@ -48,7 +48,7 @@ def loads(
     text: str, environ: Mapping[str, str] = os.environ, node: str | None = None, *, base: Path | None = None
 ) -> Config:
     """Read a configuration from TOML text; relative paths start at ``base``. Raises ``ConfigError``."""
-    source = Source("<text>", normalize_newlines(text), base or Path.cwd())
+    source = Source("<text>", normalize_newlines(text), (base or Path()).absolute())
     return load_source(source, environ, node)
 
 

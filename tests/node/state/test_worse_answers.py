@@ -112,6 +112,19 @@ def test_undrained_endpoint_is_new(is_timer: bool, was_up: bool) -> None:
     assert cluster.published == (ONE, TWO)
 
 
+def test_undrain_is_no_manual_failback() -> None:
+    cluster = make_cluster((ONE, TWO), failback=Failback("manual"))
+    cluster.cast(ONE, False)
+    cluster.cast(ONE, True)
+    cluster.do(drain(ONE))
+    cluster.do(ClearOverrides(endpoint_keys(ONE)))
+    assert cluster.published == (TWO,)
+    cluster.cast(ONE, True)
+    assert cluster.published == (TWO,)
+    cluster.cast(TWO, False)
+    assert cluster.published == (ONE,)
+
+
 def test_failover_to_a_drained_endpoint_goes_by_its_verdict() -> None:
     cluster = make_cluster((ONE, TWO))
     cluster.do(drain(ONE))

@@ -103,6 +103,7 @@ SHAPES = st.builds(Shape, **{name: st.sampled_from(values) for name, values in C
 @example(Shape(118, 50, 32, aliases=16, targets=32, addresses=120, signatures=1000, types=95))
 @example(Shape(targets=1000, addresses=1000))
 @example(Shape(targets=1000, target_labels=118))
+@example(Shape(aliases=1, targets=250, addresses=1, signatures=10, target_labels=118))
 def test_no_query_exceeds_a_fixed_amount_of_work(library: ctypes.PyDLL, shape: Shape) -> None:
     table = AnswerTable({APEX: make_zone(shape)})
     reader = CountingReader(library)

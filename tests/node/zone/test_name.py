@@ -1,10 +1,11 @@
 """Names in wire and text format."""
 
 import pytest
-from hypothesis import given
+from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from node.zone.name import (
+    NAME_BYTES_MAX,
     ROOT,
     BadName,
     from_labels,
@@ -34,6 +35,7 @@ def test_text_and_wire_round_trip(labels: list[bytes]) -> None:
 
 @given(LABELS, LABELS)
 def test_relative_text_round_trip(labels: list[bytes], above: list[bytes]) -> None:
+    assume(sum(1 + len(label) for label in (*labels, *above)) < NAME_BYTES_MAX)
     origin = from_labels(above)
     name = from_labels([*labels, *above])
     assert name == from_text(relative_text(name, origin), origin)

@@ -9,7 +9,7 @@ from ipaddress import ip_address
 from itertools import permutations
 from zlib import crc32
 
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from node.dns.lookup import AnswerKind, lookup
@@ -174,6 +174,9 @@ class Model:
                 ] or chosen
             chosen = chosen[:1]
         published = {address for key in chosen for address in endpoints[key][0]}
+        # An address that is entered as a standby stays one, even if the active host name has it too.
+        standbys = endpoints.keys() - chosen
+        published = (published - standbys) or published
         return chosen, published, any(is_up for _, is_up in endpoints.values())
 
 
@@ -259,6 +262,12 @@ def test_each_change_is_followed_beside_each_other():
 
 @settings(deadline=None)
 @given(st.lists(actions, min_size=10, max_size=30))
+@example(
+    [
+        [record("a.example.com", "A", "192.0.2.2"), record("a.example.com", "AAAA", "2001:db8::1")],
+        [unchecked("b.example.org", "a.example.com", "192.0.2.2", mode="active-standby")],
+    ]
+)
 def test_records_equal_an_evaluation_from_scratch(history):
     cluster = HostCluster()
     cluster.do(alias("example.org", "x.sub.example.com"))

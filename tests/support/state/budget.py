@@ -4,12 +4,15 @@ import sys
 
 from node.state.machine import apply
 from node.state.model.command import Entry, encode
+from node.state.model.secondary_types import FollowCatalog
 from node.state.state import Applied, Refused, State
 from node.zone.budget import LIMITED_STEPS_MAX
 from node.zone.dnssec.keys import Keyring
 
 CALLS_PER_STEP_MAX = 12
 UNCHARGED_CALLS_MAX = 1_500
+UNCHARGED_CALLS_PER_MEMBER = 50
+"""Looking at a member of a catalog has no price. Instead, an entry has at most 100 of them."""
 
 
 def apply_counting_calls(state: State, entry: Entry, keyring: Keyring) -> Applied:
@@ -28,6 +31,9 @@ def apply_counting_calls(state: State, entry: Entry, keyring: Keyring) -> Applie
     finally:
         sys.setprofile(former)
     what = type(entry.command).__name__
-    assert calls <= UNCHARGED_CALLS_MAX + CALLS_PER_STEP_MAX * applied.steps, f"work of {what} lacks a charge"
+    uncharged_max = UNCHARGED_CALLS_MAX
+    if isinstance(entry.command, FollowCatalog):
+        uncharged_max += UNCHARGED_CALLS_PER_MEMBER * len(entry.command.members)
+    assert calls <= uncharged_max + CALLS_PER_STEP_MAX * applied.steps, f"work of {what} lacks a charge"
     assert isinstance(applied.result, Refused) or applied.steps <= LIMITED_STEPS_MAX, what
     return applied

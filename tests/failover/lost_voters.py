@@ -10,6 +10,7 @@ import msgspec
 from node.api.http.problem_details import Problem
 from node.api.v1.services import post_heartbeat
 from node.cluster.leader_tasks import LeaderTasks, LeaderTaskSettings
+from node.config.schema import ChecksTable
 from node.health.service import Service
 from node.state.model.command import Command, Seed
 from node.state.state import State
@@ -70,7 +71,7 @@ class Node:
         self.loss = None
         probers = self._cluster.probers
         if self.name not in probers:
-            await self._cluster.prober(self.name, cluster=self).start()
+            await self._cluster.prober(self.name, cluster=self, table=self._cluster.checks).start()
         probers[self.name].services_changed()
 
     async def lose(self, loss: Loss) -> None:
@@ -111,8 +112,9 @@ class Node:
 class LosingCluster(World):
     """A cluster with one service, whose nodes and servers can fail."""
 
-    def __init__(self, service: Service, format_: int) -> None:
+    def __init__(self, service: Service, format_: int, references: tuple[str, ...] = ()) -> None:
         self.service = service
+        self.checks = ChecksTable(references=references)
         self.has_leader = True
         self.answers_in_dns: list[set[str]] = []
         """Each change of the published addresses."""

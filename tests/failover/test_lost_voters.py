@@ -11,9 +11,10 @@ import pytest
 from node.health.check import Check
 from node.health.service import parse_endpoint
 from node.health.verdict import RULES, read_rule
+from node.state.model.command import ClearVotes
 from raft.formats import FORMAT
-from tests.failover.lost_voters import HEARTBEAT_S, LosingCluster, Loss
-from tests.support.probe.virtual_time import run_virtually, service
+from tests.failover.lost_voters import HEARTBEAT_S, NODES, LosingCluster, Loss
+from tests.support.probe.virtual_time import SILENT, UNTRIED, run_virtually, service
 
 SERVER = "192.0.2.1"
 NEIGHBOR = "192.0.2.2"
@@ -175,5 +176,55 @@ def test_dns_follows_the_servers(setup_name: str, story_name: str) -> None:
             await cluster.nodes["ns1"].start()
             await settle(cluster)
             assert cluster.answers_in_dns == expected, "the return of the node has changed DNS"
+
+    run_virtually(main)
+
+
+SERVER_IPV6 = "2001:db8::1"
+"""No node has a route to it."""
+DUAL_FALLBACK = (*FALLBACK, parse_endpoint("2001:db8::9"))
+REFERENCE = "198.51.100.1"
+
+
+async def isolate_all(cluster: LosingCluster) -> None:
+    cluster.answers[REFERENCE] = SILENT
+
+
+LOSSES_OF_ALL_VOTERS = {
+    "all nodes are isolated": ((), isolate_all),
+    **{f"the only voter is {loss}": (("ns1",), partial(lose_node, loss=loss)) for loss in get_args(Loss)},
+}
+"""The ``probe_from`` of the endpoints, and what happens to those nodes."""
+
+
+@pytest.mark.parametrize(("format_", "returns"), [(2, True), (FORMAT, False)])
+@pytest.mark.parametrize("loss_name", LOSSES_OF_ALL_VOTERS)
+def test_unchecked_address_of_a_dead_server_stays_out(loss_name: str, format_: int, returns: bool) -> None:
+    """Format 2 publishes it again, as 1.0.0rc7 does."""
+    probe_from, lose_voters = LOSSES_OF_ALL_VOTERS[loss_name]
+    definition = service(
+        "www", SERVER, SERVER_IPV6, probe_from=probe_from, when_down="fallback", fallback=DUAL_FALLBACK
+    )
+
+    async def main() -> None:
+        async with LosingCluster(definition, format_, references=(f"{REFERENCE}:80",)) as cluster:
+            cluster.answers[SERVER_IPV6] = UNTRIED
+            await settle(cluster)
+            cluster.stop_server(SERVER)
+            await settle(cluster)
+            del cluster.answers_in_dns[:-1]
+            assert cluster.answers_in_dns == [set(DUAL_FALLBACK)]
+
+            await lose_voters(cluster)
+            await settle(cluster)
+            cleared = [command.node for command in cluster.proposed if isinstance(command, ClearVotes)]
+            assert sorted(cleared) == list(probe_from or NODES)
+            assert any(SERVER_IPV6 in answer for answer in cluster.answers_in_dns) == returns
+
+            cluster.answers.pop(REFERENCE, None)
+            await cluster.nodes["ns1"].start()
+            cluster.start_server(SERVER)
+            await settle(cluster)
+            assert cluster.answers_in_dns[-1] == {SERVER, SERVER_IPV6}
 
     run_virtually(main)

@@ -12,7 +12,7 @@ from node.state.apply.members import ClusterNode, change_members
 from node.state.apply.votes import EVALUATED_MAX
 from node.state.machine import apply_entry
 from node.state.model.command import CastVotes, ClearVotes, Entry, HealthVote, Member, PutZone, Seed
-from node.state.model.command_types import ApplySchedule
+from node.state.model.command_types import ApplySchedule, WithdrawnVote, WithdrawVotes
 from node.state.state import EndpointState, State
 from node.zone.name import from_text
 from tests.support.state.machine import SETTINGS, ZONE, MemoryCluster, service
@@ -80,3 +80,21 @@ def test_many_services_are_evaluated_in_several_entries() -> None:
     assert {row.verdict for row in rows(cluster.state)} == {"up", "down"}
     cluster.do(ApplySchedule(1_000))
     assert {row.verdict for row in rows(cluster.state)} == {"down"}
+
+
+@pytest.mark.parametrize(
+    ("format_", "voters", "expected"), [(2, (), []), (3, (), ["ns1"]), (3, ("ns2", "ns3"), [])]
+)
+def test_withdrawn_vote_stays_only_without_a_verdict(
+    format_: int, voters: tuple[str, ...], expected: list[str]
+) -> None:
+    definition = service(SERVER)
+    cluster = MemoryCluster()
+    cluster.state = State(format=format_)
+    cluster.do(Seed(tuple(map(Member, NODES)), (PutZone(ZONE, SETTINGS),), (definition,)))
+    for node in voters:
+        cluster.do(CastVotes(node, (HealthVote(definition.fqdn, SERVER, True),)))
+    cluster.do(WithdrawVotes("ns1", (WithdrawnVote(definition.fqdn, SERVER, "no route"),)))
+    cluster.do(ClearVotes("ns1"))
+    (row,) = rows(cluster.state)
+    assert [name for name, _ in row.withdrawn_votes] == expected

@@ -19,6 +19,7 @@ from node.state.model.command import (
     BatchCommand,
     CastVotes,
     ChangeZone,
+    ClearVotes,
     Command,
     CommitImport,
     DeleteService,
@@ -54,6 +55,8 @@ from node.state.model.command_types import (
     SignZone,
     Target,
     UseJoinToken,
+    WithdrawnVote,
+    WithdrawVotes,
 )
 from node.state.model.quota_types import Quota
 from node.state.model.secondary_types import FinishRefresh, FollowCatalog, SecondaryZone
@@ -183,6 +186,7 @@ def record_neighbors() -> Recorder:
     """Record branches in which zones, catalogs, leases, host names and tokens affect each other."""
     log = _seeded()
     for add_branches in (
+        _try_cleared_votes,
         _try_takeovers,
         _try_catalogs,
         _try_leases,
@@ -195,6 +199,21 @@ def record_neighbors() -> Recorder:
     _try_members(log)
     _try_joins(log)
     return log
+
+
+def _try_cleared_votes(log: Recorder) -> None:
+    """Clear the votes of the only node that cannot check an IPv6 address, with and without a verdict on it."""
+    ipv4, _, ipv6, _ = _ADDRESSES
+    definition = service(*_ADDRESSES[:3])
+    fqdn = definition.fqdn
+    for dead in (_ADDRESSES[:2], (ipv4, ipv6)):
+        votes = tuple(HealthVote(fqdn, address, False) for address in dead)
+        outage = [
+            PutService(definition),
+            *(CastVotes(node, votes) for node in _NODES),
+            WithdrawVotes("ns1", (WithdrawnVote(fqdn, ipv6, "no route"),)),
+        ]
+        log.try_each(ClearVotes("ns1"), ClearVotes("ns2"), after=outage)
 
 
 def _try_takeovers(log: Recorder) -> None:

@@ -142,6 +142,32 @@ def test_node_that_cannot_vote_records_the_heartbeat_and_refers_to_another(
     assert heard == [(WWW, "192.0.2.1")]
 
 
+@pytest.mark.parametrize("status", [Replica(halt=Halt(1, "the disk is full")), Replica(has_quorum=False)])
+@pytest.mark.parametrize(
+    ("path", "secret", "refusal"),
+    [
+        pytest.param(PATH.replace("192.0.2.1", "192.0.2.9"), SECRET, 404, id="new endpoint"),
+        pytest.param(PATH.replace("www", "jobs"), SECRET, 404, id="new service"),
+        pytest.param(PATH, "qdns_new", 401, id="new token"),
+    ],
+)
+def test_outdated_node_leaves_refusals_to_the_others(
+    cluster: FakeCluster, status: Replica, path: str, secret: str, refusal: int
+) -> None:
+    here, heard = api(cluster, "heartbeat")
+    assert post(here, path, secret).status_code == refusal
+    here.context.cluster.status = lambda: status
+    assert post(here, path, secret).status_code == 503
+    assert heard == []
+
+
+def test_unknown_token_blocks_no_login_at_an_outdated_node(cluster: FakeCluster) -> None:
+    here, _ = api(cluster, "heartbeat")
+    here.context.cluster.status = lambda: Replica(has_quorum=False)
+    assert {post(here, secret="qdns_new").status_code for _ in range(30)} == {503}
+    assert here.get("/v1/status", headers={"Authorization": "Bearer qdns_new"}).status_code == 401
+
+
 def test_push_check(cluster: FakeCluster) -> None:
     """In one line or in full; nobody probes, so there is nowhere to probe from."""
     here = Api(cluster)

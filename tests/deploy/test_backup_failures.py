@@ -1,0 +1,82 @@
+"""The backup unit counts its failures, and the node warns of them. Its commands run here without systemd."""
+
+import os
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from node.cli.errors import ExitCode
+from node.daemon import conditions
+from node.util.faults import Faults
+from tests.support.repository import ROOT
+
+FAILED = ExitCode.USAGE
+NODE_STOPPED = ExitCode.UNREACHABLE
+
+
+@pytest.fixture(autouse=True)
+def _machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    failed_file = tmp_path / conditions.BACKUP_FAILED_FILE.relative_to("/var/lib")
+    failed_file.parent.mkdir()
+    (tmp_path / "timer").touch()
+    monkeypatch.setattr(conditions, "BACKUP_FAILED_FILE", failed_file)
+    monkeypatch.setattr(conditions, "BACKUP_TIMER_LINK", tmp_path / "timer")
+    monkeypatch.setattr(conditions, "faults", Faults())
+
+
+def run_command(folder: Path, setting: str, **environ: str) -> "subprocess.CompletedProcess[str]":
+    """Run a command of the unit, with the folder in place of the machine's directories."""
+    unit = (ROOT / "deploy/quorumdns-backup.service").read_text().replace("\\\n", " ")
+    (command,) = re.findall(rf"^{setting}=-?(.*)$", unit, re.MULTILINE)
+    command = re.sub("/usr/bin|/var/lib|/var/backups", ".", command).replace("$$", "$")
+    environ["PATH"] = os.defpath
+    words = ["/bin/sh", "-c", command]
+    return subprocess.run(
+        words, cwd=folder, env=environ, check=False, capture_output=True, text=True, timeout=60
+    )
+
+
+def warns_after(folder: Path, *exit_statuses: int | str) -> bool:
+    for status in exit_statuses:
+        run_command(folder, "ExecStopPost", EXIT_STATUS=str(status)).check_returncode()
+    conditions.check_backups()
+    return conditions.faults.has("backup_failing")
+
+
+@pytest.mark.parametrize(
+    ("exit_statuses", "warns"),
+    [
+        ((FAILED,), False),
+        ((FAILED, FAILED), True),
+        (("TERM", "KILL"), True),
+        ((FAILED, ExitCode.DONE, FAILED), False),
+        ((FAILED, NODE_STOPPED, ExitCode.NO_QUORUM), False),
+        ((FAILED, NODE_STOPPED, FAILED, ExitCode.NO_QUORUM), True),
+    ],
+)
+def test_two_failures_in_a_row(tmp_path: Path, exit_statuses: tuple[int | str, ...], warns: bool) -> None:
+    assert warns_after(tmp_path, *exit_statuses) == warns
+
+
+def test_good_backup_ends_the_warning(tmp_path: Path) -> None:
+    assert warns_after(tmp_path, FAILED, FAILED)
+    assert not warns_after(tmp_path, ExitCode.DONE)
+
+
+def test_disabling_the_timer_ends_the_warning(tmp_path: Path) -> None:
+    assert warns_after(tmp_path, FAILED, FAILED)
+    (tmp_path / "timer").unlink()
+    assert not warns_after(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("status", "warns"), [('{"quorum": true}', True), ('{"quorum": false}', False), ("", False)]
+)
+def test_missing_folder_counts_only_with_a_quorum(tmp_path: Path, status: str, warns: bool) -> None:
+    (tmp_path / "qdns").write_text(f"#!/bin/sh\necho '{status}'\n")
+    (tmp_path / "qdns").chmod(0o755)
+    done = run_command(tmp_path, "ExecStart")
+    assert "is missing or not writable" in done.stderr
+    assert warns_after(tmp_path, done.returncode, done.returncode) == warns

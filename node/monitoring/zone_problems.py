@@ -117,7 +117,7 @@ def find_record_faults(checks: ZoneChecks, state: State, now_s: int) -> Iterator
         text = f"resolvers refuse {format_name(zone)}: the signed zone {format_name(parent)} has no NS records for it"
         yield Fault("not_delegated", "critical", text, format_name(zone))
     for zone, parent in findings.wrong_ds:
-        text = f"no DS of {format_name(zone)} in the zone {format_name(parent)} matches a key of {format_name(zone)}"
+        text = f"no DS of {format_name(zone)} in the zone {format_name(parent)} matches its key-signing key"
         if state.zones[parent].is_signed:
             text += ": resolvers refuse it; correct or delete the DS"
             yield Fault("ds_mismatch", "critical", text, format_name(zone))

@@ -412,7 +412,10 @@ def check_zones(session: Session, status: ClusterStatus) -> Iterator[CheckResult
 
 
 def _zone_errors(zone: str, checked: ZoneCheck) -> Iterator[CheckResult]:
-    items = [finding for finding in checked.items if not finding.text.endswith(MAIL_FOLLOWS_WEB)]
+    from node.zone.check import FINDINGS_OMITTED
+
+    ignored = (MAIL_FOLLOWS_WEB, FINDINGS_OMITTED)
+    items = [finding for finding in checked.items if not finding.text.endswith(ignored)]
     for finding in items[:3]:
         text = f"{finding.name} {finding.type or ''}".rstrip() + f": {finding.text}"
         yield CheckResult(f"zone {zone}", "warning", text, f"qdns zone check {zone}")
@@ -452,7 +455,10 @@ def _check_delegations(session: Session) -> Iterator[CheckResult]:
             yield CheckResult(subject, "warning", status.detail, "correct the server or its address record")
         elif status.ds == "wrong":
             yield CheckResult(
-                subject, "warning", "its DS record matches no key", "replace or remove it at your registrar"
+                subject,
+                "warning",
+                "its DS record matches no key-signing key",
+                "replace or remove it at your registrar",
             )
         elif number < ZONES_MAX:
             yield CheckResult(subject, "ok" if status.state == "delegated" else "skipped", status.detail)

@@ -4,8 +4,11 @@ import asyncio
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
+import msgspec
 import pytest
 import structlog
 from msgspec import structs
@@ -15,6 +18,8 @@ from node.cluster.peers import PeerAnswer
 from node.daemon import problem_monitor
 from node.daemon.problem_monitor import ProblemMonitor
 from node.monitoring.cluster_status import monitor_row
+from node.notify.alarm_file import FILE_NAME
+from node.notify.alarms import Alarm
 from node.notify.problems import START_ROUNDS
 from node.notify.settings import NotifierSettings, Receiver, Webhook
 from node.state.apply.push_targets import TARGET
@@ -22,6 +27,7 @@ from node.state.notification import Notification
 from node.util import logs
 from node.util.faults import INTERNAL_ERROR_S, Fault, Faults, faults
 from node.util.tasks import log_loop_error, start_task
+from node.zone.name import from_text
 from tests.support.api.fake_cluster import SEED, FakeCluster
 from tests.support.api.replicas import with_replicas
 from tests.support.api.status import as_json, decided, peers, read_node, read_status
@@ -242,3 +248,19 @@ def test_links_prefer_working_nodes_with_a_public_certificate(cluster: FakeClust
 
     watched.context.file.find_public_host = lambda: "one.example.net"
     assert monitor_row(watched.context).public_url == "https://one.example.net:7380"
+
+
+@pytest.mark.parametrize(("raised_by", "is_own"), [("ns1", True), ("ns2", False)])
+def test_restart_resumes_the_open_alarms_of_lost_delegations(
+    cluster: FakeCluster, tmp_path: Path, raised_by: str, is_own: bool
+) -> None:
+    alarm = partial(Alarm, severity="warning", text="", command="", node=raised_by, version=1, at_ms=1, index=1)
+    alarms = [
+        alarm("delegation_lost", "lost.com"),
+        alarm("delegation_lost", "renewed.com", has_ended=True),
+        alarm("ds_mismatch", "signed.com"),
+    ]
+    (tmp_path / FILE_NAME).write_bytes(msgspec.json.encode(alarms))
+    context = cluster.context()
+    ProblemMonitor(context, AsyncMock(), data_dir=tmp_path)
+    assert context.delegations.lost_before == {from_text("lost.com"): is_own}

@@ -47,13 +47,18 @@ class Internet:
         self.without_zones: set[str] = set()
         self.failing: set[str] = set()
         """Addresses that answer SERVFAIL."""
+        self.unsigned: set[str] = set()
+        """Addresses that give the SOA record without a signature."""
+        self.lagging: dict[str, dict[str, str]] = {}
+        """By address, the ``glue`` of parent servers that have another."""
+        self.parents = [[PARENT]]
         self.source = ONE
         """The address from which this node sends."""
         self.router = ""
         self.egress = EgressPolicy()
         self.resolver = AsyncMock(return_value=[OTHER])
         monkeypatch.setattr(dns_client, "exchange_udp", self.exchange)
-        monkeypatch.setattr(parent_ds, "resolve_parent_servers", AsyncMock(return_value=[[PARENT]]))
+        monkeypatch.setattr(parent_ds, "resolve_parent_servers", AsyncMock(return_value=self.parents))
         monkeypatch.setattr(delegation_checks, "resolve_addresses", self.resolver)
         monkeypatch.setattr(delegation_checks, "exchange_udp", self.exchange_one_hop)
         monkeypatch.setattr(delegation_checks, "source_address", lambda _address: self.source)
@@ -70,7 +75,8 @@ class Internet:
             raise ConnectionRefusedError
         if server[0] not in self.running:
             raise TimeoutError
-        response = dns.message.make_response(dns.message.from_wire(packet))
+        query = dns.message.from_wire(packet)
+        response = dns.message.make_response(query)
         name = response.question[0].name
         type_ = response.question[0].rdtype.name
         self.asked.add(str(name))
@@ -78,11 +84,16 @@ class Internet:
             response.set_rcode(dns.rcode.REFUSED)
         if server[0] in self.failing:
             response.set_rcode(dns.rcode.SERVFAIL)
-        if type_ == "NS" and self.glue:
-            response.authority.append(dns.rrset.from_text(name, 60, "IN", "NS", *self.glue))
-            response.additional += [
-                dns.rrset.from_text(host, 60, "IN", "A", ip) for host, ip in self.glue.items()
-            ]
+        if type_ == "SOA" and response.rcode() == dns.rcode.NOERROR:
+            response.answer.append(dns.rrset.from_text(name, 60, "IN", "SOA", "a. b. 1 1 1 1 1"))
+            if query.ednsflags & dns.flags.DO and server[0] not in self.unsigned:
+                response.answer.append(
+                    dns.rrset.from_text(name, 60, "IN", "RRSIG", "SOA 13 2 60 2 1 7 a. AAAA")
+                )
+        glue = self.lagging.get(server[0], self.glue)
+        if type_ == "NS" and glue:
+            response.authority.append(dns.rrset.from_text(name, 60, "IN", "NS", *glue))
+            response.additional += [dns.rrset.from_text(host, 60, "IN", "A", ip) for host, ip in glue.items()]
         else:
             response.flags |= dns.flags.AA
         if type_ == "DS" and self.ds:

@@ -127,6 +127,18 @@ def test_wait_sleeps_for_the_rest(run_commands: RunCommands, cluster: FakeCluste
     assert json.loads(again.out)["cached"]["left_s"] == 0
 
 
+def test_server_that_catches_up_during_the_sleep_stays_unchecked(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    warnings = ["the primary was not checked"]
+    monkeypatch.setattr("node.api.waiting.all_servers.describe_unchecked_servers", lambda *_: "".join(warnings))
+    sleeper.meanwhile.append(warnings.clear)
+    move_mail(cluster, 3)
+    (result,) = run_commands(f"wait {SERVER}")
+    assert "it is safe" not in result.out
+    assert "primary was not checked" in result.out
+
+
 def test_published_server_exits_with_7(run_commands: RunCommands, cluster: FakeCluster) -> None:
     put(cluster, "@", "10 mail.example.net.", 60, "MX")
     address, host, wrong = run_commands(f"wait {ENDPOINT}", "wait Mail.Example.NET.", "wait 192.0.2")

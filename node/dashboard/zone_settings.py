@@ -23,6 +23,7 @@ from node.state.quota_limits import zone_limits
 from node.state.state import is_read_only
 from node.util.field_types import write_seconds
 from node.util.text import pluralize, split_list
+from node.zone.check import FINDINGS_OMITTED
 from node.zone.name import format_name
 from node.zone.zone import Zone
 
@@ -82,6 +83,7 @@ def get_zone_check(context: ApiContext, request: Request) -> Response:
         command=f"qdns zone check {quote(format_name(zone.name))}",
         findings=findings[:FINDINGS_SHOWN],
         count=len(findings),
+        has_more=any(finding.text == FINDINGS_OMITTED for finding in findings),
     )
 
 

@@ -204,7 +204,7 @@ class Session:
         """
         if self.settings.yes or self.settings.dry_run:
             return
-        if not sys.stdin.isatty():
+        if sys.stdin is None or not sys.stdin.isatty():  # None if it is closed
             raise usage("confirmation needs a terminal", "add --yes")
         typed = click.prompt(f"Type {name} to {action} {name}", err=True, default="", show_default=False)
         if fold_name(typed.strip()) != fold_name(name):

@@ -1,6 +1,7 @@
-"""``qdns zone create`` for a zone that would take working names out of DNS."""
+"""``qdns zone create`` and ``qdns zone delete`` where they would take working names out of DNS."""
 
 import re
+import sys
 from pathlib import Path
 
 import pytest
@@ -15,6 +16,8 @@ from tests.support.documents import ROOT
 
 CREATE = "zone create team.example.org --ns ns.example.net"
 LOST = "with the zone team.example.org, 1 name in example.org stops resolving: wiki.team.example.org;"
+DELETE = "zone delete team.example.org"
+LOST_DELEGATION = "the delegation of team.example.org in example.org is deleted"
 TEAM = from_text("team.example.org")
 
 
@@ -46,7 +49,7 @@ def test_a_terminal_asks_for_the_name(
 ) -> None:
     monkeypatch.setattr("sys.stdin.isatty", lambda: True)
     monkeypatch.setattr("click.prompt", lambda *_, **__: typed)
-    assert LOST in run_commands(CREATE)[0].err
+    assert run_commands(CREATE)[0].err.count(LOST) == 1
     assert (TEAM in cluster.state.zones) is (typed != "no")
 
 
@@ -75,3 +78,57 @@ def test_no_confirmation_hides_a_service(run_commands: RunCommands) -> None:
     assert refused.code == ExitCode.CONFLICT
     assert "hint: delete the service www.example.org first" in refused.err
     assert created.code == ExitCode.DONE
+
+
+@pytest.fixture(name="moved_subzone")
+def _moved_subzone(run_commands: RunCommands) -> None:
+    run_commands("dnssec sign example.org", "zone create team.example.org --ns ns.provider.example --yes")
+
+
+@pytest.mark.usefixtures("moved_subzone")
+def test_deletion_warns_once_before_the_question(
+    run_commands: RunCommands, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def answer(question: str, **_options: object) -> str:
+        sys.stderr.write(question)
+        return "team.example.org"
+
+    monkeypatch.setattr("sys.stdin.isatty", lambda: True)
+    monkeypatch.setattr("click.prompt", answer)
+    before, after = run_commands(DELETE)[0].err.split("Type team.example.org")
+    assert before.count(LOST_DELEGATION) == 1
+    assert LOST_DELEGATION not in after
+    assert TEAM not in cluster.state.zones
+
+
+@pytest.mark.usefixtures("moved_subzone")
+@pytest.mark.parametrize(
+    ("option", "code"), [("--yes", ExitCode.DONE), ("--dry-run", ExitCode.DIFFERENT), ("", ExitCode.USAGE)]
+)
+def test_deletion_warns_without_standard_input(
+    run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch, option: str, code: ExitCode
+) -> None:
+    monkeypatch.setattr("sys.stdin", None)
+    (result,) = run_commands(f"{DELETE} {option}")
+    assert result.code == code
+    assert result.err.count(LOST_DELEGATION) == 1
+
+
+@pytest.mark.usefixtures("moved_subzone")
+def test_another_comment_keeps_the_delegation(run_commands: RunCommands) -> None:
+    *_, deleted, shown = run_commands(
+        f"record set team.example.org DS 4711 13 2 {'ab' * 32} --zone example.org",
+        "record set team.example.org NS ns.provider.example. --zone example.org --comment moved",
+        f"{DELETE} --yes",
+        "record show team.example.org",
+    )
+    assert deleted.err == ""
+    assert "ns.provider.example" in shown.out
+    assert "4711 13 2" in shown.out
+
+
+def test_replacing_a_cname_needs_confirmation(run_commands: RunCommands) -> None:
+    run_commands("dnssec sign example.org", "record set team.example.org CNAME pages.example.net.")
+    (refused,) = run_commands(CREATE)
+    assert refused.code == ExitCode.USAGE
+    assert "the CNAME of team.example.org in example.org is deleted" in refused.err

@@ -54,7 +54,7 @@ from node.state.texts.sentences import describe_request
 from node.zone.check import check_zone
 from node.zone.dnssec.keys import Keyring
 from node.zone.lease import LeaseKey
-from node.zone.name import from_text
+from node.zone.name import format_name, from_text
 from node.zone.rrset import DNSKEY, DS, NS, SOA, A, RRset, rdata_from_input, type_from_text
 from node.zone.serial import is_newer
 from tests.support.api.dnssec import sign
@@ -63,6 +63,7 @@ from tests.support.api.fake_cluster import service as make_service
 from tests.support.api.tokens import bearer
 from tests.support.api.users import PASSWORD, password_hash, session_of
 
+LAB = from_text("lab", ZONE)
 HOST = from_text("host", ZONE)
 
 
@@ -520,3 +521,49 @@ def test_stolen_session_restores_no_key_or_privileged_probe(
             headers=headers | confirmation,
         )
         assert (response.status_code, probe.call_count) == expected
+
+
+def put_subzone(api: Api, server: str) -> None:
+    api.put("/v1/zones/lab.example.org", json={"nameservers": [server]}).raise_for_status()
+
+
+def restore_warnings(api: Api, saved: ZoneBackup, query: str = "") -> str:
+    """Delete the zone, and return the warnings of its restore."""
+    delete(api)
+    response = api.put(f"/v1/zones/example.org/backup{query}", content=msgspec.msgpack.encode(saved))
+    return response.raise_for_status().headers.get("Qdns-Warning", "")
+
+
+@pytest.mark.parametrize("query", ["", "?dry_run=true"])
+def test_outdated_delegation_gets_a_warning(api: Api, query: str) -> None:
+    sign(api.cluster)
+    put_subzone(api, "old.example.net")
+    saved = back_up(api)
+    put_subzone(api, "new.example.net")
+    assert "to old.example.net, but that zone now has new.example.net" in restore_warnings(api, saved, query)
+
+
+@pytest.mark.parametrize("has_moved", [False, True])
+def test_correct_delegation_gets_no_warning(api: Api, has_moved: bool) -> None:
+    sign(api.cluster)
+    put_subzone(api, "ns.example.net")
+    if has_moved:
+        do(api, ChangeZone(ZONE, (record("lab NS ns.provider.example."),)))
+    assert "lab.example.org" not in restore_warnings(api, back_up(api))
+
+
+@pytest.mark.parametrize("has_moved", [False, True])
+def test_delegation_of_a_deleted_subzone_is_outdated_unless_it_has_moved(api: Api, has_moved: bool) -> None:
+    sign(api.cluster)
+    put_subzone(api, "ns.provider.example" if has_moved else format_name(SETTINGS.nameservers[0]))
+    saved = back_up(api)
+    do(api, DeleteZone(LAB))
+    assert ("no longer has that zone" in restore_warnings(api, saved)) != has_moved
+
+
+def test_cname_that_a_later_subzone_replaces_gets_a_warning(api: Api) -> None:
+    sign(api.cluster)
+    do(api, ChangeZone(ZONE, (record("lab CNAME pages.example.net."),)))
+    saved = back_up(api)
+    put_subzone(api, "ns.example.net")
+    assert "the CNAME of lab.example.org is left out" in restore_warnings(api, saved)

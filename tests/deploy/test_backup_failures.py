@@ -12,8 +12,7 @@ from node.daemon import conditions
 from node.util.faults import Faults
 from tests.support.repository import ROOT
 
-FAILED = ExitCode.USAGE
-NODE_STOPPED = ExitCode.UNREACHABLE
+FAILED = 1
 
 
 @pytest.fixture(autouse=True)
@@ -30,8 +29,8 @@ def run_command(folder: Path, setting: str, **environ: str) -> "subprocess.Compl
     """Run a command of the unit, with the folder in place of the machine's directories."""
     unit = (ROOT / "deploy/quorumdns-backup.service").read_text().replace("\\\n", " ")
     (command,) = re.findall(rf"^{setting}=-?(.*)$", unit, re.MULTILINE)
-    command = re.sub("/usr/bin|/var/lib|/var/backups", ".", command).replace("$$", "$")
-    environ["PATH"] = os.defpath
+    command = re.sub("/usr/bin|/var/lib|/var/backups", ".", command).replace("$$", "$").replace("%%", "%")
+    environ["PATH"] = f"{folder}:{os.defpath}"
     words = ["/bin/sh", "-c", command]
     return subprocess.run(
         words, cwd=folder, env=environ, check=False, capture_output=True, text=True, timeout=60
@@ -52,8 +51,8 @@ def warns_after(folder: Path, *exit_statuses: int | str) -> bool:
         ((FAILED, FAILED), True),
         (("TERM", "KILL"), True),
         ((FAILED, ExitCode.DONE, FAILED), False),
-        ((FAILED, NODE_STOPPED, ExitCode.NO_QUORUM), False),
-        ((FAILED, NODE_STOPPED, FAILED, ExitCode.NO_QUORUM), True),
+        ((FAILED, ExitCode.NO_QUORUM), False),
+        ((FAILED, ExitCode.NO_QUORUM, FAILED, ExitCode.NO_QUORUM), True),
     ],
 )
 def test_two_failures_in_a_row(tmp_path: Path, exit_statuses: tuple[int | str, ...], warns: bool) -> None:
@@ -72,11 +71,21 @@ def test_disabling_the_timer_ends_the_warning(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("status", "warns"), [('{"quorum": true}', True), ('{"quorum": false}', False), ("", False)]
+    ("has_folder", "error"), [(False, "missing or not writable"), (True, "qdns backup failed")]
 )
-def test_missing_folder_counts_only_with_a_quorum(tmp_path: Path, status: str, warns: bool) -> None:
-    (tmp_path / "qdns").write_text(f"#!/bin/sh\necho '{status}'\n")
-    (tmp_path / "qdns").chmod(0o755)
+@pytest.mark.parametrize(
+    ("status", "warns"),
+    [('{"quorum": true}', True), ('{"quorum": false, "nodes": [{"quorum": true}]}', False), ("", False)],
+)
+def test_failure_counts_only_with_a_quorum(
+    tmp_path: Path, has_folder: bool, error: str, status: str, warns: bool
+) -> None:
+    programs = {"qdns": f"echo '{status}'; echo qdns $1 failed >&2; exit 4", "df": "echo 1000000"}
+    for name, script in programs.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    if has_folder:
+        (tmp_path / "quorumdns").mkdir()
     done = run_command(tmp_path, "ExecStart")
-    assert "is missing or not writable" in done.stderr
+    assert error in done.stderr
     assert warns_after(tmp_path, done.returncode, done.returncode) == warns

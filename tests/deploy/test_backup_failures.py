@@ -77,10 +77,11 @@ def test_disabling_the_timer_ends_the_warning(tmp_path: Path) -> None:
     ("status", "warns"),
     [('{"quorum": true}', True), ('{"quorum": false, "nodes": [{"quorum": true}]}', False), ("", False)],
 )
+@pytest.mark.parametrize("code", [ExitCode.UNREACHABLE, ExitCode.FORBIDDEN, ExitCode.NO_QUORUM])
 def test_failure_counts_only_with_a_quorum(
-    tmp_path: Path, has_folder: bool, error: str, status: str, warns: bool
+    tmp_path: Path, has_folder: bool, error: str, code: int, status: str, warns: bool
 ) -> None:
-    programs = {"qdns": f"echo '{status}'; echo qdns $1 failed >&2; exit 4", "df": "echo 1000000"}
+    programs = {"qdns": f"echo '{status}'; echo qdns $1 failed >&2; exit {code:d}", "df": "echo 1000000"}
     for name, script in programs.items():
         (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
         (tmp_path / name).chmod(0o755)

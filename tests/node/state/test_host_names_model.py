@@ -157,7 +157,10 @@ class Model:
         if replaced := [endpoint.key for endpoint in stored.replaced]:
             assert service.check.kind != "none"
             assert dict(stored.endpoints)["192.0.2.9"].is_new
-            return replaced, set(replaced), True
+            # If the new endpoint fails and the former ones have only IPv6, the service is down for IPv4.
+            has_failed = dict(stored.endpoints)["192.0.2.9"].verdict == "down"
+            has_ipv4 = any("." in key for key in replaced)
+            return replaced, set(replaced), has_ipv4 or not has_failed
         if service.check.kind != "none":
             ((key, endpoint_state),) = stored.endpoints
             return ([], set(), False) if endpoint_state.verdict == "down" else ([key], {key}, True)
@@ -266,6 +269,14 @@ def test_each_change_is_followed_beside_each_other():
     [
         [record("a.example.com", "A", "192.0.2.2"), record("a.example.com", "AAAA", "2001:db8::1")],
         [unchecked("b.example.org", "a.example.com", "192.0.2.2", mode="active-standby")],
+    ]
+)
+@example(
+    [
+        [record("a.example.com", "AAAA", "2001:db8::1")],
+        [unchecked("b.example.com", LB, "b.example.org")],
+        [pool("b.example.org", "192.0.2.9", when_down="nodata")],
+        [CastVotes(node, (HealthVote(from_text("b.example.org"), "192.0.2.9", False),)) for node in NODES[:2]],
     ]
 )
 def test_records_equal_an_evaluation_from_scratch(history):

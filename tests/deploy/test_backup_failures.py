@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from node.api_types.status import ClusterStatus
 from node.cli.errors import ExitCode
 from node.daemon import conditions
 from node.util.faults import Faults
@@ -90,3 +91,9 @@ def test_failure_counts_only_with_a_quorum(
     done = run_command(tmp_path, "ExecStart")
     assert error in done.stderr
     assert warns_after(tmp_path, done.returncode, done.returncode) == warns
+
+
+def test_status_has_its_own_quorum_before_those_of_the_nodes() -> None:
+    """The unit reads the first field of that name."""
+    fields = ClusterStatus.__struct_fields__
+    assert fields.index("quorum") < fields.index("nodes")

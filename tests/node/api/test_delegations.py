@@ -22,7 +22,7 @@ from node import dns_client
 from node.api_types.nodes import JoinInfo
 from node.cli.commands import doctor
 from node.cli.machine.join_token import parse_join_token
-from node.cluster import delegation_checks, parent_ds
+from node.cluster import delegation_checks, delegation_queries, parent_ds
 from node.cluster.address_rights import AddressRights
 from node.cluster.node_records import mark_first_zone, may_follow
 from node.dashboard import node_pages
@@ -381,11 +381,11 @@ def test_lost_default_name_server_is_always_a_warning(api: Api) -> None:
 
 def test_probes_of_a_zone_are_limited(api: Api, internet: Internet, monkeypatch: pytest.MonkeyPatch) -> None:
     addresses = [[f"11.1.{server}.{number}" for number in range(8)] for server in range(9)]
-    monkeypatch.setattr(delegation_checks, "resolve_addresses", AsyncMock(side_effect=addresses))
+    monkeypatch.setattr(delegation_queries, "resolve_addresses", AsyncMock(side_effect=addresses))
     internet.glue |= {f"ns{server}.other.net.": OTHER for server in range(9)}
     internet.check()
     probed = {ONE, TWO, *api.context.delegations.views[from_text("first.com")].dead}
-    assert len(probed) == delegation_checks.PROBES_MAX
+    assert len(probed) == delegation_queries.PROBES_MAX
 
 
 @pytest.mark.parametrize(
@@ -622,7 +622,7 @@ def test_doctor_waits_for_a_slow_check(api: Api, internet: Internet, monkeypatch
             has_polled.set()
         return api.get(path, params=params).json()
 
-    monkeypatch.setattr(delegation_checks, "_find_parents", find_parents_slowly)
+    monkeypatch.setattr(delegation_checks, "find_parents", find_parents_slowly)
     monkeypatch.setattr("node.api.v1.zones.RECHECK_WAIT_S", 0.0)
     monkeypatch.setattr(doctor, "RECHECK_POLL_S", 0.01)
     api.get("/v1/zones?recheck=true")

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from node import dns_client
-from node.cluster import delegation_checks, parent_ds
+from node.cluster import delegation_checks, delegation_queries, parent_ds
 from node.cluster.node_records import plan_changes
 from node.state.model.command import Member
 from node.state.name_servers import node_addresses
@@ -59,9 +59,9 @@ class Internet:
         self.resolver = AsyncMock(return_value=[OTHER])
         monkeypatch.setattr(dns_client, "exchange_udp", self.exchange)
         monkeypatch.setattr(parent_ds, "resolve_parent_servers", AsyncMock(return_value=self.parents))
-        monkeypatch.setattr(delegation_checks, "resolve_addresses", self.resolver)
-        monkeypatch.setattr(delegation_checks, "exchange_udp", self.exchange_one_hop)
-        monkeypatch.setattr(delegation_checks, "source_address", lambda _address: self.source)
+        monkeypatch.setattr(delegation_queries, "resolve_addresses", self.resolver)
+        monkeypatch.setattr(delegation_queries, "exchange_udp", self.exchange_one_hop)
+        monkeypatch.setattr(delegation_queries, "source_address", lambda _address: self.source)
 
     async def exchange_one_hop(
         self, packet: bytes, server: tuple[str, int], timeout_s: float, hops: int

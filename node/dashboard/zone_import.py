@@ -24,6 +24,7 @@ from node.api.v1.bulk import try_commands
 from node.api.v1.responses import write_response
 from node.dashboard.preview import propose_or_preview
 from node.dashboard.zones import read_field, zone_path
+from node.imports.name_server_rules import NameServerAdvice
 from node.imports.uploads import ConvertedUpload, UploadedFile
 from node.imports.zone_file import ImportPlan, plan_file
 from node.imports.zones import ZoneFile, ZonesPlanner, iter_commands, select_changed
@@ -41,6 +42,13 @@ READ_S_MAX = 60
 PROBLEMS_SHOWN = 20
 _BINARY = "data:application/octet-stream;base64,"
 """How the page's script puts a file that is not UTF-8 into the form."""
+_ADVICE = NameServerAdvice(
+    import_with='enter "{}" in the field New name servers',
+    separator=" ",
+    set_address="on the Records tab",
+    set_servers="under Name servers and SOA on the Settings tab",
+    sign="on the DNSSEC tab",
+)
 _readers = Capacity("files being read", 3, share=1)
 _readers_lock = threading.Lock()
 
@@ -121,13 +129,14 @@ def _plan(
     given = msgspec.convert(upload.zone_file, ZoneFile)
     generated = zone_files.start_counting(context, request.identity)
     if upload.is_zone_file:  # it may be the zone's own export, so all services stay
+        defaults = context.default_name_servers(apex)
         records = plan_file(
-            state, apex, given.file.encode(), generated, context.default_name_servers(apex), shows_lines=False
+            state, apex, given.file.encode(), generated, defaults, shows_lines=False, advice=_ADVICE
         )
         return records, list(records.iter_commands(state)), [], []
     service_names = {read_name(table["fqdn"]) for table in given.services}
     planner = ZonesPlanner(
-        state, generated, service_names, context.default_name_servers, request.identity.may_change
+        state, generated, service_names, context.default_name_servers, request.identity.may_change, _ADVICE
     )
     planner.add(apex, given)
     if planner.refused:

@@ -11,6 +11,7 @@ from msgspec import Meta
 from node.api_types.imports import ImportReport
 from node.imports.conflicts import ClassConflicts, iter_serial_conflicts, iter_service_conflicts
 from node.imports.errors import ImportRefused
+from node.imports.name_server_rules import COMMAND_ADVICE, NameServerAdvice
 from node.imports.services import ServicePlan, ServicePlanner, iter_steps
 from node.imports.zone_file import GeneratedRecords, ImportPlan, describe_shadowed, plan_file
 from node.state import kinds
@@ -78,11 +79,13 @@ class ZonesPlanner:
         service_names: set[Name],
         default_servers: Callable[[Name], tuple[Name, ...]],
         may_change: MayChange,
+        advice: NameServerAdvice = COMMAND_ADVICE,
     ) -> None:
         self._state = state
         self._generated = generated
         self._service_names = service_names
         self._default_servers = default_servers
+        self._advice = advice
         self._services = ServicePlanner(state, may_change)
         self.plans: dict[Name, ZoneImportPlan] = {}
         self.refused: dict[str, str] = {}
@@ -99,6 +102,7 @@ class ZonesPlanner:
                 self._default_servers(apex),
                 shows_lines=False,
                 replaces_servers=given.replace_nameservers,
+                advice=self._advice,
             )
             plan = _add_services(
                 self._services, _follow_serial(self._state, records), given, self._service_names

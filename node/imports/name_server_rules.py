@@ -1,0 +1,153 @@
+"""Keeps a zone reachable when it gets the records of its former provider, who does not know the nodes.
+
+Resolvers prefer a zone's own NS records and addresses to those in its parent (RFC 2181 section 5.4.1). So if an import
+deleted the address of ``ns1.example.com``, the domain would fail although the registrar has the right glue.
+"""
+
+import ipaddress
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from node.imports.errors import ImportRefused
+from node.state.model.zone_settings import nameservers_of
+from node.state.name_servers import addresses_in, follows_node, node_addresses, source_zone, zone_name_servers
+from node.state.state import State, has_publisher
+from node.zone.name import Name, format_name, is_within
+from node.zone.rrset import AAAA, ALIAS, CNAME, NS, RRSIG, A, RRset
+
+
+class NameServerAdvice(NamedTuple):
+    """How the user does what a refusal or a warning advises. Each phrase completes a sentence."""
+
+    import_with: str
+    """Import with other name servers, whose names replace ``{}``."""
+    separator: str
+    """The text between two of those names."""
+    set_address: str
+    set_servers: str
+    sign: str
+
+    def describe_import(self, servers: Iterable[Name]) -> str:
+        """Say how to import with these name servers, or with a placeholder if there are none."""
+        return self.import_with.format(self.separator.join(map(format_name, servers)) or "NAME")
+
+
+COMMAND_ADVICE = NameServerAdvice(
+    import_with="use qdns import SOURCE --ns {}",
+    separator=" --ns ",
+    set_address="with qdns record set",
+    set_servers="with qdns zone set",
+    sign="with qdns dnssec sign",
+)
+
+
+def review_name_servers(
+    state: State,
+    apex: Name,
+    rrsets: tuple[RRset, ...],
+    default_servers: tuple[Name, ...],
+    advice: NameServerAdvice,
+) -> tuple[tuple[RRset, ...], list[str]]:
+    """Return a source's RRsets with the addresses that it lacks for its name servers, and warnings.
+
+    A source with signatures stays as it is. Raises ``ImportRefused`` if the name servers would lose the nodes.
+    """
+    at_apex = {rrset.type: rrset for rrset in rrsets if rrset.name == apex}
+    is_signed = RRSIG in at_apex
+    present = zone_name_servers(state, apex) if apex in state.zones else ()
+    wanted = {*(nameservers_of(at_apex[NS]) if NS in at_apex else present)}
+    if present:
+        rrsets += _keep_addresses(state, apex, rrsets, wanted, advice, is_signed=is_signed)
+
+    if not _are_unknown(state, wanted, {*present, *default_servers}):
+        return rrsets, []
+    if is_signed:  # other NS records would not match their signature
+        cure = f"import the zone's keys, and then change them {advice.set_servers}"
+    else:
+        cure = advice.describe_import(default_servers)
+    problem = "the NS records name none of this cluster's name servers"
+    return rrsets, [f"warning: {problem}; if they are your former provider's, {cure}"]
+
+
+def _are_unknown(state: State, servers: set[Name], known: set[Name]) -> bool:
+    """Return whether the cluster has ``known`` name servers, and none of these seems to be one of its own."""
+    # The first zone may still name its former provider. An import that corrects this must not be told to go back.
+    source = source_zone(state)
+    if source and any(is_within(server, source) for server in servers):
+        return False
+    return bool(known) and servers.isdisjoint(known)
+
+
+def _keep_addresses(
+    state: State,
+    apex: Name,
+    rrsets: tuple[RRset, ...],
+    wanted: set[Name],
+    advice: NameServerAdvice,
+    *,
+    is_signed: bool,
+) -> tuple[RRset, ...]:
+    """Return the stored addresses that the ``wanted`` name servers keep. Raises ``ImportRefused``."""
+    present = zone_name_servers(state, apex)
+    servers = wanted.union(present)
+    stored = _stored_addresses(state, apex, servers)
+    given = [rrset for rrset in rrsets if rrset.name in servers and rrset.type in (A, AAAA, ALIAS, CNAME)]
+    unlisted = wanted - {rrset.name for rrset in given}
+    kept = tuple(rrset for rrset in stored if rrset.name in unlisted)
+
+    nodes = _node_addresses(state, stored)
+    ours_before = _names_with(nodes, stored)
+    if is_signed:  # an added record would have no signature
+        if lost := ours_before & unlisted:
+            raise ImportRefused(
+                "conflict",
+                f"the signed source has no address for {_listed(lost)}; first sign the zone here {advice.sign}, "
+                "or move it with its keys, as in docs/guides/move-signed-zone.md",
+            )
+        return ()
+
+    # Only an export of this cluster has the comment of a node, so another address beside it is a deliberate edit.
+    edited = {rrset.name for rrset in given if follows_node(rrset)}
+    ours_after = _names_with(nodes, (*given, *kept)) | edited
+    if moved := (ours_before & wanted) - ours_after:
+        raise ImportRefused(
+            "conflict",
+            f"the source would point {_listed(moved)} away from this cluster; delete these records from the source, "
+            f"or, if the domain is leaving, first change the addresses {advice.set_address}",
+        )
+    if ours_before and not ours_after:
+        raise ImportRefused(
+            "conflict",
+            f"the source would replace this cluster's name servers; to keep them, {advice.describe_import(present)}; "
+            f"if the domain is leaving, first change them {advice.set_servers}",
+        )
+    return kept
+
+
+def _stored_addresses(state: State, apex: Name, servers: set[Name]) -> list[RRset]:
+    """Return the RRsets that give addresses to name servers inside a zone, without those that the cluster derives."""
+    rrsets = []
+    for server in sorted(servers):
+        types = (ALIAS,) if has_publisher(state, server) else (A, AAAA)
+        rrsets += [rrset for type_ in types if (rrset := state.zones[apex].get(server, type_))]
+    return rrsets
+
+
+def _node_addresses(state: State, stored: list[RRset]) -> set[str]:
+    """Return the Raft addresses, and those that an operator has put into the record of a node, as behind NAT."""
+    addresses = set(node_addresses(state.whole).values())
+    return addresses.union(*(_public_addresses(rrset) for rrset in stored if follows_node(rrset)))
+
+
+def _names_with(addresses: set[str], rrsets: Iterable[RRset]) -> set[Name]:
+    return {rrset.name for rrset in rrsets if addresses & _public_addresses(rrset)}
+
+
+def _public_addresses(rrset: RRset) -> set[str]:
+    """Private addresses never count, or a refusal would tell a tenant that it has guessed that of a node."""
+    addresses = addresses_in(rrset) if rrset.type in (A, AAAA) else ()
+    return {address for address in addresses if ipaddress.ip_address(address).is_global}
+
+
+def _listed(names: Iterable[Name]) -> str:
+    return ", ".join(sorted(map(format_name, names)))

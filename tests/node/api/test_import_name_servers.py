@@ -1,0 +1,146 @@
+"""An import keeps a zone's name servers and their addresses, whichever way the file arrives."""
+
+import html
+import json
+
+import httpx
+import pytest
+
+from node.state.name_servers import own_addresses, zone_name_servers
+from node.zone.name import format_name, from_text
+from tests.support.api.fake_cluster import Api
+from tests.support.api.forms import send
+from tests.support.api.internet import NEW, ONE, OTHER, TWO, set_nodes
+
+HEAD = "$TTL 60\n@ SOA ns.provider.com. host 100 3600 600 604800 60\nmail A 192.0.2.25\n"
+OURS = "@ NS ns1\n@ NS ns2\n"
+THEIRS = "@ NS ns.provider.com.\n"
+SIGNATURE = "@ RRSIG SOA 13 2 60 20900101000000 20200101000000 7 first.com. AAAA\n"
+
+
+@pytest.fixture(name="api")
+def _api(api: Api) -> Api:
+    set_nodes(api, ONE, TWO)
+    api.put("/v1/zones/first.com", json={}).raise_for_status()
+    return api
+
+
+def put_file(api: Api, records: str, zone: str = "first.com") -> httpx.Response:
+    return api.put(f"/v1/zones/{zone}/file", content=(HEAD + records).encode())
+
+
+def import_warnings(api: Api, records: str, zone: str = "first.com") -> str:
+    return "\n".join(put_file(api, records, zone).raise_for_status().json()["findings"])
+
+
+def addresses(api: Api, label: str) -> list[str] | None:
+    return own_addresses(api.cluster.state, from_text(f"{label}.first.com"))
+
+
+def servers(api: Api) -> list[str]:
+    return list(map(format_name, zone_name_servers(api.cluster.state, from_text("first.com"))))
+
+
+def import_edited_export(api: Api, old: str, new: str) -> None:
+    export = api.get("/v1/zones/first.com/file").text
+    api.put("/v1/zones/first.com/file", content=export.replace(old, new).encode()).raise_for_status()
+
+
+@pytest.mark.parametrize("records", ["", OURS, f"{OURS}* A {OTHER}", f"{OURS}ns1 TXT text", "@ NS NS1"])
+def test_name_server_keeps_its_address(api: Api, records: str) -> None:
+    put_file(api, records).raise_for_status()
+    assert addresses(api, "mail") == ["192.0.2.25"]
+    assert addresses(api, "ns1") == [ONE]
+
+
+def test_name_server_keeps_its_alias(api: Api) -> None:
+    records = f"{OURS}@ NS ns3\nhost A {NEW}\n"
+    put_file(api, f"{records}ns3 ALIAS host").raise_for_status()
+    put_file(api, records).raise_for_status()
+    assert from_text("ns3.first.com") in api.cluster.state.aliases
+
+
+def test_retired_name_server_loses_its_address(api: Api) -> None:
+    put_file(api, "@ NS ns1").raise_for_status()
+    assert addresses(api, "ns2") == []
+
+
+@pytest.mark.parametrize("data", [f"A {OTHER}", "AAAA 2a00::1", "CNAME mail", "ALIAS mail"])
+def test_name_server_cannot_be_pointed_elsewhere(api: Api, data: str) -> None:
+    response = put_file(api, f"{OURS}ns1 {data}")
+    assert response.status_code == 409
+    assert "point ns1.first.com away" in response.text
+    assert addresses(api, "ns1") == [ONE]
+
+
+def test_name_servers_of_the_provider_are_refused(api: Api) -> None:
+    assert "--ns ns1.first.com --ns ns2.first.com" in put_file(api, THEIRS).json()["detail"]
+    assert servers(api) == ["ns1.first.com", "ns2.first.com"]
+
+
+def test_import_of_several_zones_names_the_way_out(api: Api) -> None:
+    line = json.dumps({"zone": "first.com", "file": HEAD + THEIRS})
+    response = api.put("/v1/zone-files?dry_run=true", content=line.encode())
+    assert "--ns ns1.first.com" in response.json()["refused"]["first.com"]
+
+
+def test_dashboard_names_its_own_field(api: Api) -> None:
+    form = {"action": "import", "step": "commit", "accept_loss": "on", "file": HEAD + THEIRS}
+    page = html.unescape(send(api, "/zones/first.com/settings", **form).text)
+    assert 'enter "ns1.first.com ns2.first.com" in the field New name servers' in page
+    assert addresses(api, "mail") == []
+
+    send(api, "/zones/first.com/settings", **form, new_nameservers="ns1.first.com ns2.first.com")
+    assert addresses(api, "mail") == ["192.0.2.25"]
+    assert addresses(api, "ns1") == [ONE]
+
+
+def test_address_from_an_edited_export_takes_effect_and_is_protected(api: Api) -> None:
+    import_edited_export(api, f"A {ONE}", f"A {NEW}")
+    assert addresses(api, "ns1") == [NEW]
+    assert put_file(api, f"{OURS}ns1 A {OTHER}").status_code == 409
+    assert put_file(api, f"{OURS}ns1 A {NEW}").status_code == 200
+
+
+def test_name_servers_can_be_renamed(api: Api) -> None:
+    put_file(api, f"@ NS dns\ndns A {ONE}").raise_for_status()
+    assert servers(api) == ["dns.first.com"]
+
+
+def test_domain_can_leave_if_the_addresses_stay(api: Api) -> None:
+    put_file(api, f"{THEIRS}ns1 A {ONE}").raise_for_status()
+    assert servers(api) == ["ns.provider.com"]
+
+
+def test_refusal_does_not_confirm_a_private_address(api: Api) -> None:
+    set_nodes(api, "10.0.0.1", "10.0.0.2")
+    put_file(api, "@ NS ns\nns A 10.0.0.1", "client.com").raise_for_status()
+    assert put_file(api, "@ NS ns\nns A 10.0.0.9", "client.com").status_code == 200
+
+
+def test_signed_file_must_have_the_addresses(api: Api) -> None:
+    assert "signed source has no address for ns1.first.com" in put_file(api, OURS + SIGNATURE).json()["detail"]
+    assert addresses(api, "ns1") == [ONE]
+
+
+def test_signed_file_stays_exact(api: Api) -> None:
+    assert "import the zone's keys" in import_warnings(api, THEIRS + SIGNATURE)
+    assert addresses(api, "ns1") == []
+
+
+def test_unknown_name_servers_get_a_warning(api: Api) -> None:
+    assert "--ns ns1.first.com --ns ns2.first.com" in import_warnings(api, THEIRS, "second.com")
+    assert "--ns" not in import_warnings(api, THEIRS, "second.com")
+    assert "--ns" not in import_warnings(api, "@ NS ns1.first.com.", "second.com")
+
+
+def test_repair_is_not_told_to_go_back_to_the_provider(api: Api) -> None:
+    api.put("/v1/zones/first.com", json={"nameservers": ["ns.provider.com"]}).raise_for_status()
+    assert "--ns" not in import_warnings(api, OURS)
+    assert addresses(api, "ns1") == [ONE]
+
+
+def test_wildcard_is_no_address_for_a_name_server(api: Api) -> None:
+    warnings = import_warnings(api, f"{OURS}@ NS ns3\n* A {OTHER}")
+    assert "ns3.first.com. has no address of its own" in warnings
+    assert "ns1" not in warnings

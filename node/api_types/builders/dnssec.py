@@ -145,7 +145,7 @@ def describe_step(signing: ZoneSigning) -> str:
         case "withdraw-ds" if not signing.next_s:
             return "remove the DS from the parent zone; the signatures stay until then"
         case "withdraw-ds":
-            return "waiting for the DS to expire from caches; then the signatures are removed"
+            return "waiting for the DS and the key to expire from caches; then the signatures are removed"
         case "unsign":
             return "the nodes are removing the signatures"
         case _:

@@ -165,7 +165,8 @@ def _confirmation(row: SignedZone) -> str:
         return ""
     if row.step == "withdraw-ds":
         return (
-            f"if the nodes cannot query the parent zone and it has no DS: qdns dnssec unsign {row.zone} --force"
+            "if the nodes cannot query the parent zone, wait until the DS has been gone for its TTL and another hour; "
+            f"then: qdns dnssec unsign {row.zone} --force"
         )
     if row.step == "replace-ds":
         command = f"qdns dnssec ds-seen {row.zone} {row.keys[-1].tag}"
@@ -247,7 +248,7 @@ def roll_key(session: Session, zone: str, emergency: bool, algorithm: str | None
 def unsign_zone(session: Session, zone: str, force: bool) -> None:
     """Stop signing a zone.
 
-    Remove the DS at the registrar. The signatures are removed once it has expired from caches.
+    Remove the DS at the registrar. The signatures are removed once it and the key have expired from caches.
     """
     if force:
         write_stderr("warning: validation fails as long as the parent zone has a DS")

@@ -410,3 +410,15 @@ def test_ds_does_not_count_for_a_step_that_was_committed_before_it() -> None:
     assert NoteDs in scene.run() + scene.run(60)
     assert scene.state.signing[ZONE].step == "withdraw-ds"
     assert scene.state.signing[ZONE].next_s == 0
+
+
+@pytest.mark.parametrize(("had_ds", "wait_s"), [(True, 7_200), (False, 3_600)])
+def test_unsigning_waits_for_the_key_if_there_was_a_ds(had_ds: bool, wait_s: int) -> None:
+    scene = Scene()
+    key = scene.sign().ds_key
+    scene.ds = frozenset({key.ds(ZONE)} if had_ds else ())
+    scene.run(DAY_S)
+    scene.do(UnsignZone(ZONE, scene.now_s))
+    scene.ds = frozenset()
+    scene.run(DAY_S)
+    assert scene.state.signing[ZONE].next_s == scene.now_s + wait_s

@@ -1,16 +1,19 @@
 """Plain queries and hostile responses, compared with dnspython."""
 
+import asyncio
 import contextlib
 import struct
+from unittest.mock import AsyncMock
 
 import dns.edns
 import dns.message
+import dns.resolver
 import dns.rrset
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.dns_client import BadResponse, Sections, build_query, read_response
+from node.dns_client import BadResponse, Sections, build_query, read_response, resolve_parent_servers
 from node.zone.name import from_text
 from node.zone.rrset import A
 
@@ -93,3 +96,33 @@ def test_many_records_behind_a_chain_of_pointers_are_refused() -> None:
 def test_any_bytes_raise_only_bad_response(type_: int, length: int, rest: bytes, count: int) -> None:
     with contextlib.suppress(BadResponse):
         assert len(read(pointer(12) + struct.pack("!HHIH", type_, 1, 0, length) + rest, count).answer) == count
+
+
+@pytest.mark.parametrize(
+    ("configured", "fails", "expected"),
+    [
+        ("127.0.0.53", True, "127.0.0.54"),
+        ("127.0.0.53", False, "127.0.0.53"),
+        ("192.0.2.53", True, "192.0.2.53"),
+    ],
+)
+def test_proxy_of_systemd_resolved_is_used_only_if_its_stub_fails(
+    monkeypatch: pytest.MonkeyPatch, configured: str, fails: bool, expected: str
+) -> None:
+    asked = []
+
+    class Resolver:
+        nameservers = [configured]  # noqa: RUF012
+        timeout = 2.0
+
+        async def resolve(self, name: object, type_: str, **_options: float) -> list[object]:
+            if (str(name), type_) != ("org.", "SOA"):
+                asked.append(self.nameservers[0])
+            elif fails:
+                raise dns.resolver.NoNameservers
+            return []
+
+    monkeypatch.setattr("dns.asyncresolver.Resolver", Resolver)
+    monkeypatch.setattr("dns.asyncresolver.zone_for_name", AsyncMock())
+    asyncio.run(resolve_parent_servers(NAME, 1))
+    assert asked == [expected]

@@ -9,11 +9,7 @@ from dataclasses import dataclass, field
 from itertools import chain
 from typing import Literal
 
-from node.cluster.parent_ds import (
-    QUERY_TIMEOUT_S,
-    ask_ds,
-    find_parent_servers,
-)
+from node.cluster.parent_ds import QUERY_TIMEOUT_S, ask_ds, find_parent_servers
 from node.dns_client import (
     NOERROR,
     NXDOMAIN,
@@ -27,17 +23,13 @@ from node.dns_client import (
     resolve_addresses,
 )
 from node.health.hosts import in_family
-from node.state.name_servers import (
-    ADDRESSES_MAX,
-    SERVERS_MAX,
-    own_addresses,
-)
+from node.state.name_servers import ADDRESSES_MAX, SERVERS_MAX, own_addresses
 from node.state.state import State
 from node.util.addresses import NAT64, host_of, is_in, port_of, read_plain, source_address
 from node.util.egress import EgressPolicy, is_own_address
-from node.zone.dnssec.delegation_signer import matches_no_key, usable_ds
+from node.zone.dnssec.delegation_signer import matches_no_key, names_signer, usable_ds
 from node.zone.name import ROOT, BadName, Name, format_name, from_wire, is_within, parent
-from node.zone.rrset import AAAA, NS, RRSIG, SOA, A, BadRdata
+from node.zone.rrset import AAAA, DNSKEY, NS, RRSIG, SOA, A, BadRdata
 
 PROBES_MAX = 32
 """Maximum number of addresses that are probed for a zone. Each takes a socket, and a zone could name 300."""
@@ -46,6 +38,7 @@ PROBE_TIMEOUT_S = 0.8
 """Seconds. It is short, as ``qdns doctor`` waits for all attempts."""
 PORT = 53
 _DS_MAX = 16
+_KEYS_MAX = 32
 ProbeResult = Literal["answers", "refuses", "fails", "silent", "unknown"]
 
 
@@ -65,6 +58,8 @@ class ParentView:
     nodes: frozenset[str] = frozenset()
     """The addresses of the nodes."""
     has_wrong_ds: bool = False
+    fits_ds: Mapping[str, bool | None] = field(default_factory=dict)
+    """If the DS fits none of our keys: whether each delegated address signs with its key; None if that is unknown."""
     dead: Mapping[str, ProbeResult] = field(default_factory=dict)
     """Addresses that refuse queries for the zone, answer them with SERVFAIL, or are silent."""
     faulty: tuple[Name, ...] = ()
@@ -82,6 +77,12 @@ class ParentView:
     def has_fault(self) -> bool:
         """Whether the check has found something that keeps resolvers from the zone."""
         return self.has_wrong_ds or bool(self.faulty or self.unsigned) or self.misses > 0
+
+    @property
+    def has_other_signer(self) -> bool:
+        """Whether the DS is right for the delegated servers, as far as they have answered, but not for our keys."""
+        results = self.fits_ds.values()
+        return True in results and False not in results
 
     def addresses(self, state: State, server: Name) -> list[str] | None:
         """Return the addresses of a name server without the glue; None if they are unknown."""
@@ -154,6 +155,42 @@ async def _is_unsigned(address: str, apex: Name, *, was_unsigned: bool) -> bool:
             if response.is_authoritative and SOA in types:
                 return RRSIG not in types
     return was_unsigned
+
+
+async def compare_keys(
+    state: State, apex: Name, view: ParentView, egress: EgressPolicy
+) -> Mapping[str, bool | None]:
+    """Return the new value of ``view.fits_ds``."""
+    if not matches_no_key(state.zones[apex], view.ds):
+        return {}
+    public_nodes = {address for address in view.nodes if is_public(address)}
+    fits: dict[str, bool | None] = {}
+    for server, glue in view.glue.items():
+        # Behind NAT, a node may not reach the cluster. So an address from our zones counts as ours until it answers.
+        ours = public_nodes.union(own_addresses(state, server) or ())
+        # The glue comes first: during a move, ns1 may be a node in our zone, and still the old server in the parent.
+        for address in glue or view.addresses(state, server) or ():
+            fits[address] = view.fits_ds.get(address)
+            if fits[address] is None and address in ours:
+                fits[address] = False
+    probed = [address for address in sorted(fits) if may_probe(address, egress)][:PROBES_MAX]
+    results = await asyncio.gather(
+        *(_fits_ds(address, apex, view.ds, did_fit=fits[address]) for address in probed)
+    )
+    return fits | dict(zip(probed, results, strict=True))
+
+
+async def _fits_ds(address: str, apex: Name, ds: frozenset[bytes], *, did_fit: bool | None) -> bool | None:
+    """Return whether a server signs its DNSKEY records with the key of a DS. Silence and errors change nothing."""
+    for _ in range(ATTEMPTS):
+        with contextlib.suppress(BadResponse, BadName, BadRdata, OSError):
+            response = await ask((address, PORT), apex, DNSKEY, PROBE_TIMEOUT_S, edns=True, dnssec=True)
+            if response.is_authoritative and response.rcode == NOERROR:
+                answer = response.read_answer()
+                keys = [record.rdata for record in answer if record.type == DNSKEY]
+                signatures = [record.rdata for record in answer if record.type == RRSIG]
+                return names_signer(apex, keys[:_KEYS_MAX], signatures, ds)
+    return did_fit
 
 
 async def find_parents(apex: Name) -> list[str]:

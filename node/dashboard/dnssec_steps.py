@@ -44,9 +44,8 @@ def _last_check(signing: ZoneSigning) -> str:
     if not signing.ds_s:
         return "The parent zone has not been checked yet."
     tags = ", ".join(map(str, signing.ds_tags))
-    return (
-        f"On {format_minute(signing.ds_s)}, the parent zone had {f'a DS for key {tags}' if tags else 'no DS'}."
-    )
+    seen = f"a DS for key {tags}" if tags else "no DS for this cluster's key"
+    return f"On {format_minute(signing.ds_s)}, the parent zone had {seen}."
 
 
 def _signing_steps(signing: ZoneSigning, parent: str) -> list[DnssecStep]:
@@ -66,7 +65,11 @@ def _signing_steps(signing: ZoneSigning, parent: str) -> list[DnssecStep]:
     elif is_signed:
         end = _end_of_wait(signing.next_s)
         wait_text = f"Resolvers may cache unsigned answers until {end}."
-        ds_text = f"This happens after {end}." if parent else f"Add the DS below after {end}."
+        ds_text = (
+            f"This happens after {end}."
+            if parent
+            else f"Add the DS below after {end}, once resolvers use this cluster."
+        )
     else:
         wait_text = "The wait starts when all names are signed."
         ds_text = "The DS appears here after that."
@@ -108,7 +111,7 @@ def _unsigning_steps(signing: ZoneSigning, parent: str) -> list[DnssecStep]:
         wait_text = "The wait is over."
         remove_text = f"Started on {format_minute(signing.since_s)}."
     elif signing.next_s:
-        wait_text = f"Resolvers may cache the DS until {_end_of_wait(signing.next_s)}."
+        wait_text = f"Resolvers may cache the DS or the key until {_end_of_wait(signing.next_s)}."
     return [
         _ds_step("Remove", parent, _last_check(signing), is_done=is_removed),
         DnssecStep("Wait for caches", wait_text, has_waited),

@@ -36,6 +36,7 @@ def get_delegation(context: ApiContext, request: Request) -> Response:
             is_unusable = has_registrar and not ipaddress.ip_address(address).is_global
             fields.append(("Its address", address, "Not reachable from the Internet" if is_unusable else ""))
     defaults = sorted(map(format_name, context.default_name_servers(zone.name)))
+    signing = state.signing.get(zone.name)
     return render_zone_page(
         "delegation.html.j2",
         context,
@@ -48,6 +49,7 @@ def get_delegation(context: ApiContext, request: Request) -> Response:
         badge=status and DELEGATION_BADGES[status.state],
         servers=fields,
         is_signed=zone.is_signed,
+        is_unsigning=signing is not None and signing.step in ("withdraw-ds", "unsign"),
         has_registrar=has_registrar,
         has_glue=any(server.glue is not None for server in servers),
         is_reverse=is_reverse(zone.name),

@@ -32,7 +32,7 @@ def find_signing_problems(state: State, now_s: int) -> Iterator[StatusProblem]:
             yield problem_row("ds_missing", "critical", text, "qdns dnssec ds", name)
         elif signing.step in ("replace-ds", "withdraw-ds") and not signing.next_s:
             yield problem_row(
-                "ds_outdated", "note", f"{name}: {describe_step(signing)}", "qdns dnssec ds", name
+                "ds_outdated", "note", f"{name}: {describe_step(signing)}", "qdns dnssec status", name
             )
 
 

@@ -118,11 +118,12 @@ def find_record_faults(checks: ZoneChecks, state: State, now_s: int) -> Iterator
         yield Fault("not_delegated", "critical", text, format_name(zone))
     for zone, parent in findings.wrong_ds:
         text = f"no DS of {format_name(zone)} in the zone {format_name(parent)} matches its key-signing key"
+        advice = "unless another provider signs that zone, correct or delete the DS"
         if state.zones[parent].is_signed:
-            text += ": resolvers refuse it; correct or delete the DS"
+            text += f": resolvers refuse it; {advice}"
             yield Fault("ds_mismatch", "critical", text, format_name(zone))
         else:
-            text += f": resolvers will refuse it once {format_name(parent)} is signed; correct or delete the DS"
+            text += f": resolvers will refuse it once {format_name(parent)} is signed; {advice}"
             yield Fault("ds_mismatch", "warning", text, format_name(zone))
     for zone, reason in findings.unusable_nsec3.items():
         text = f"resolvers refuse the negative and wildcard responses of {format_name(zone)}: {reason}"

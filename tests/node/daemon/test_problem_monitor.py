@@ -19,7 +19,7 @@ from node.daemon import problem_monitor
 from node.daemon.problem_monitor import ProblemMonitor
 from node.monitoring.cluster_status import monitor_row
 from node.notify.alarm_file import FILE_NAME
-from node.notify.alarms import Alarm
+from node.notify.alarms import CONFIRMING_ROUNDS, Alarm
 from node.notify.problems import START_ROUNDS
 from node.notify.settings import NotifierSettings, Receiver, Webhook
 from node.state.apply.push_targets import TARGET
@@ -264,3 +264,25 @@ def test_restart_resumes_the_open_alarms_of_lost_delegations(
     context = cluster.context()
     ProblemMonitor(context, AsyncMock(), data_dir=tmp_path)
     assert context.delegations.lost_before == {from_text("lost.com"): is_own}
+
+
+@pytest.mark.parametrize(
+    ("code", "has_ended", "checks"),
+    [
+        ("delegation_lost", False, CONFIRMING_ROUNDS),
+        ("ds_mismatch", False, CONFIRMING_ROUNDS),
+        ("ds_mismatch", True, 0),
+        ("signatures_end", False, 0),
+    ],
+)
+def test_alarm_of_another_node_is_checked_for_a_few_rounds(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, code: str, has_ended: bool, checks: int
+) -> None:
+    watched = Watched(cluster)
+    checked: list[bytes] = []
+    monkeypatch.setattr(watched.context.delegations, "check_soon", checked.append)
+    alarm = Alarm(code, "lost.com", "warning", "", "", "ns2", version=1, at_ms=0, index=0, has_ended=has_ended)
+    row = {**(watched.answers["ns2"].row or {}), "alarms": [msgspec.to_builtins(alarm)]}
+    watched.answers["ns2"] = PeerAnswer(row)
+    watched.run(3 * CONFIRMING_ROUNDS)
+    assert checked == [from_text("lost.com")] * checks

@@ -17,6 +17,8 @@ from node.state.model.command import Member
 from node.state.name_servers import node_addresses
 from node.util.addresses import join
 from node.util.egress import EgressPolicy
+from node.zone.dnssec.keys import ZoneKey
+from node.zone.rrset import DNSKEY, rdata_to_text
 from tests.support.api.fake_cluster import Api
 
 # The code treats documentation addresses as private. No packet leaves these tests: see ``Internet``.
@@ -48,7 +50,9 @@ class Internet:
         self.failing: set[str] = set()
         """Addresses that answer SERVFAIL."""
         self.unsigned: set[str] = set()
-        """Addresses that give the SOA record without a signature."""
+        """Addresses that give their records without a signature."""
+        self.keys: dict[str, ZoneKey] = {}
+        """By address, the key that a server publishes."""
         self.lagging: dict[str, dict[str, str]] = {}
         """By address, the ``glue`` of parent servers that have another."""
         self.parents = [[PARENT]]
@@ -90,6 +94,13 @@ class Internet:
                 response.answer.append(
                     dns.rrset.from_text(name, 60, "IN", "RRSIG", "SOA 13 2 60 2 1 7 a. AAAA")
                 )
+        if type_ == "DNSKEY" and response.rcode() == dns.rcode.NOERROR and (key := self.keys.get(server[0])):
+            response.answer.append(
+                dns.rrset.from_text(name, 60, "IN", type_, rdata_to_text(DNSKEY, key.dnskey))
+            )
+            if query.ednsflags & dns.flags.DO and server[0] not in self.unsigned:
+                signature = f"DNSKEY 13 2 60 2 1 {key.tag} a. AAAA"
+                response.answer.append(dns.rrset.from_text(name, 60, "IN", "RRSIG", signature))
         glue = self.lagging.get(server[0], self.glue)
         if type_ == "NS" and glue:
             response.authority.append(dns.rrset.from_text(name, 60, "IN", "NS", *glue))

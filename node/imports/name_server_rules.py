@@ -5,12 +5,12 @@ deleted the address of ``ns1.example.com``, the domain would fail although the r
 """
 
 import ipaddress
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 from node.imports.errors import ImportRefused
 from node.state.model.zone_settings import nameservers_of
-from node.state.name_servers import addresses_in, follows_node, node_addresses, source_zone, zone_name_servers
+from node.state.name_servers import follows_node, node_addresses, source_zone, zone_name_servers
 from node.state.state import State, has_publisher
 from node.zone.name import Name, format_name, is_within
 from node.zone.rrset import AAAA, ALIAS, CNAME, NS, RRSIG, A, RRset
@@ -45,19 +45,21 @@ def review_name_servers(
     state: State,
     apex: Name,
     rrsets: tuple[RRset, ...],
+    service_names: Collection[Name],
     default_servers: tuple[Name, ...],
     advice: NameServerAdvice,
 ) -> tuple[tuple[RRset, ...], list[str]]:
     """Return a source's RRsets with the addresses that it lacks for its name servers, and warnings.
 
-    A source with signatures stays as it is. Raises ``ImportRefused`` if the name servers would lose the nodes.
+    ``service_names`` are the names that the source answers with services instead of records. A source with signatures
+    stays as it is. Raises ``ImportRefused`` if the name servers would lose the nodes.
     """
     at_apex = {rrset.type: rrset for rrset in rrsets if rrset.name == apex}
     is_signed = RRSIG in at_apex
     present = zone_name_servers(state, apex) if apex in state.zones else ()
     wanted = {*(nameservers_of(at_apex[NS]) if NS in at_apex else present)}
     if present:
-        rrsets += _keep_addresses(state, apex, rrsets, wanted, advice, is_signed=is_signed)
+        rrsets += _keep_addresses(state, apex, rrsets, service_names, wanted, advice, is_signed=is_signed)
 
     if not _are_unknown(state, wanted, {*present, *default_servers}):
         return rrsets, []
@@ -66,7 +68,7 @@ def review_name_servers(
     else:
         cure = advice.describe_import(default_servers)
     problem = "the NS records name none of this cluster's name servers"
-    return rrsets, [f"warning: {problem}; if they are your former provider's, {cure}"]
+    return rrsets, [f"warning: {problem}; {cure} if they are your former provider's"]
 
 
 def _are_unknown(state: State, servers: set[Name], known: set[Name]) -> bool:
@@ -82,6 +84,7 @@ def _keep_addresses(
     state: State,
     apex: Name,
     rrsets: tuple[RRset, ...],
+    service_names: Collection[Name],
     wanted: set[Name],
     advice: NameServerAdvice,
     *,
@@ -92,7 +95,7 @@ def _keep_addresses(
     servers = wanted.union(present)
     stored = _stored_addresses(state, apex, servers)
     given = [rrset for rrset in rrsets if rrset.name in servers and rrset.type in (A, AAAA, ALIAS, CNAME)]
-    unlisted = wanted - {rrset.name for rrset in given}
+    unlisted = wanted.difference(service_names, (rrset.name for rrset in given))
     kept = tuple(rrset for rrset in stored if rrset.name in unlisted)
 
     nodes = _node_addresses(state, stored)
@@ -113,13 +116,13 @@ def _keep_addresses(
         raise ImportRefused(
             "conflict",
             f"the source would point {_listed(moved)} away from this cluster; delete these records from the source, "
-            f"or, if the domain is leaving, first change the addresses {advice.set_address}",
+            f"or first change the addresses {advice.set_address} if the domain is leaving",
         )
     if ours_before and not ours_after:
         raise ImportRefused(
             "conflict",
             f"the source would replace this cluster's name servers; to keep them, {advice.describe_import(present)}; "
-            f"if the domain is leaving, first change them {advice.set_servers}",
+            f"or first change them {advice.set_servers} if the domain is leaving",
         )
     return kept
 
@@ -145,8 +148,9 @@ def _names_with(addresses: set[str], rrsets: Iterable[RRset]) -> set[Name]:
 
 def _public_addresses(rrset: RRset) -> set[str]:
     """Private addresses never count, or a refusal would tell a tenant that it has guessed that of a node."""
-    addresses = addresses_in(rrset) if rrset.type in (A, AAAA) else ()
-    return {address for address in addresses if ipaddress.ip_address(address).is_global}
+    if rrset.type not in (A, AAAA) or rrset.disabled:
+        return set()
+    return {str(address) for address in map(ipaddress.ip_address, rrset.rdatas) if address.is_global}
 
 
 def _listed(names: Iterable[Name]) -> str:

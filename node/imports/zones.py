@@ -102,6 +102,7 @@ class ZonesPlanner:
                 self._default_servers(apex),
                 shows_lines=False,
                 replaces_servers=given.replace_nameservers,
+                service_names=self._service_names,
                 advice=self._advice,
             )
             plan = _add_services(

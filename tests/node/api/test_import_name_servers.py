@@ -144,3 +144,15 @@ def test_wildcard_is_no_address_for_a_name_server(api: Api) -> None:
     warnings = import_warnings(api, f"{OURS}@ NS ns3\n* A {OTHER}")
     assert "ns3.first.com. has no address of its own" in warnings
     assert "ns1" not in warnings
+
+
+def test_service_of_the_source_replaces_the_address(api: Api) -> None:
+    put_file(api, f"{OURS}@ NS ns3\nns3 A {NEW}").raise_for_status()
+    service = {"fqdn": "ns3.first.com", "healthcheck": "none", "endpoints": [OTHER]}
+    line = json.dumps({"zone": "first.com", "file": f"{HEAD}{OURS}@ NS ns3", "services": [service]})
+    api.put("/v1/zone-files", content=line.encode()).raise_for_status()
+    assert addresses(api, "ns3") == [OTHER]
+
+
+def test_address_of_the_node_counts_among_many(api: Api) -> None:
+    assert put_file(api, f"{OURS}$GENERATE 1-5 ns1 A 9.0.0.$\nns1 A {ONE}").status_code == 200

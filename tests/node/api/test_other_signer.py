@@ -142,3 +142,10 @@ def test_foreign_ds_is_named_before_the_switch(api: Api, internet: Internet) -> 
     (result,) = (row for row in doctor._check_delegations(session) if row.subject == "delegation of first.com")
     assert "first import its key, or delete the DS" in result.hint
     assert "first import its key, or delete the DS" in api.get("/zones/first.com/delegation").text
+
+
+def test_result_does_not_count_for_another_ds(internet: Internet) -> None:
+    assert not alarm(internet)
+    internet.running.remove(OTHER)
+    internet.ds = [f"1 13 2 {'0' * 64}"]
+    assert alarm(internet)

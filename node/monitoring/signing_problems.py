@@ -29,7 +29,7 @@ def find_signing_problems(state: State, now_s: int) -> Iterator[StatusProblem]:
         yield from _signing_time_problems(name, signing, now_s)
         if signing.ds_tags and not signing.has_usable_ds:
             text = f"resolvers refuse {name}: the parent zone has no DS for its key {signing.ds_key.tag}"
-            yield problem_row("ds_missing", "critical", text, "qdns dnssec ds", name)
+            yield problem_row("ds_missing", "critical", text, "qdns dnssec status", name)
         elif signing.step in ("replace-ds", "withdraw-ds") and not signing.next_s:
             yield problem_row(
                 "ds_outdated", "note", f"{name}: {describe_step(signing)}", "qdns dnssec status", name

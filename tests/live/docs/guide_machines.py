@@ -44,7 +44,7 @@ if os.fork() == 0:
     server.serve_forever()
 """
 _NETWORK = f"""
-ip link add lan type bridge; ip address add 192.0.2.254/24 dev lan; ip link set lan up
+ip link add lan type bridge; ip link set lan up
 ip address add 203.0.113.1/24 dev lo; ip address add 198.51.100.1/24 dev lo
 {sys.executable} -S -c {shlex.quote(_WEB_SERVER)} >/dev/null 2>&1
 """
@@ -105,11 +105,14 @@ class GuideMachine:
 class GuideNetwork:
     """Starts each machine when it is first used. ``stack`` stops them."""
 
-    def __init__(self, folder: Path, stack: ExitStack) -> None:
+    def __init__(self, folder: Path, stack: ExitStack, prefix: str = "192.0.2") -> None:
+        """``prefix`` has the first three numbers of the machines' addresses."""
         self._folder = folder
         self._stack = stack
+        self._prefix = prefix
+        self._router = f"{prefix}.254"
         self._machines = {"web": GuideMachine("web", folder, stack)}
-        self["web"].prepare(_NETWORK)
+        self["web"].prepare(f"{_NETWORK}ip address add {self._router}/24 dev lan")
 
     def __getitem__(self, name: str) -> GuideMachine:
         if name not in self._machines:
@@ -117,7 +120,7 @@ class GuideNetwork:
             cable = f"ip link add {name} up master lan type veth peer name eth0 netns {machine.pid}"
             subprocess.run(["nsenter", "--net", f"--target={self['web'].pid}", *cable.split()], check=True)
             machine.prepare(
-                f"ip address add 192.0.2.{_HOST_NUMBERS[name]}/24 dev eth0; ip link set eth0 up\n"
-                "ip route add 203.0.113.0/24 via 192.0.2.254; ip route add 198.51.100.0/24 via 192.0.2.254"
+                f"ip address add {self._prefix}.{_HOST_NUMBERS[name]}/24 dev eth0; ip link set eth0 up\n"
+                f"ip route add 203.0.113.0/24 via {self._router}; ip route add 198.51.100.0/24 via {self._router}"
             )
         return self._machines[name]

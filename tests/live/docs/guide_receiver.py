@@ -1,13 +1,21 @@
-"""Stand in for the chat service of a guide: accept every POST on port 8080, in the background."""
+"""Stand in for the chat service of a guide: accept every POST on port 8080, in the background.
+
+If the argument names a file, each body is appended to it as a line.
+"""
 
 import os
+import sys
 from http.server import BaseHTTPRequestHandler
+from pathlib import Path
 from socketserver import TCPServer
 
 
 class AcceptingHandler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
-        self.rfile.read(int(self.headers["Content-Length"]))
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        if len(sys.argv) > 1:
+            with Path(sys.argv[1]).open("ab") as inbox:
+                inbox.write(body + b"\n")
         self.send_response(200)
         self.end_headers()
 

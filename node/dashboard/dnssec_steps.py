@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+from node.api_types.builders.dnssec import WAIT_AFTER_MOVE
 from node.state.apply.signing import format_minute
 from node.state.state import ZoneSigning
 
@@ -60,21 +61,19 @@ def _signing_steps(signing: ZoneSigning, parent: str) -> list[DnssecStep]:
         sign_text += f" The current ones are valid until at least {format_minute(signing.valid_until_s)}."
     if has_waited:
         since = f" since {format_minute(signing.ds_from_s)}" if signing.ds_from_s else ""
-        wait_text = f"Resolvers have had only signed answers{since}."
+        wait_text = f"Resolvers have had only signed answers from this cluster{since}."
         ds_text = _last_check(signing)
     elif is_signed:
         end = _end_of_wait(signing.next_s)
         wait_text = f"Resolvers may cache unsigned answers until {end}."
-        ds_text = (
-            f"This happens after {end}."
-            if parent
-            else f"Add the DS below after {end}, once resolvers use this cluster."
-        )
+        ds_text = f"This happens after {end}." if parent else f"Add the DS below after {end}."
     else:
         wait_text = "The wait starts when all names are signed."
         ds_text = "The DS appears here after that."
     if signing.ds_tags:
         ds_text = _last_check(signing)
+    elif not parent:
+        ds_text += f" {WAIT_AFTER_MOVE.capitalize()}."
     return [
         DnssecStep("Sign the zone", sign_text, is_signed),
         DnssecStep("Wait for caches", wait_text, has_waited),

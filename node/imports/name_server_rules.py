@@ -115,7 +115,8 @@ def _keep_addresses(
     if moved := (ours_before & wanted) - ours_after:
         raise ImportRefused(
             "conflict",
-            f"the source would point {_listed(moved)} away from this cluster; delete these records from the source, "
+            f"the source would point {_listed(moved)} away from this cluster; import a copy of the zone file "
+            "without these records, in which MX and CNAME records that name these servers have another target; "
             f"or first change the addresses {advice.set_address} if the domain is leaving",
         )
     if ours_before and not ours_after:

@@ -106,6 +106,8 @@ def ds_texts(state: State, zone: Name) -> list[str]:
     return [rdata_to_text(DS, rdata) for rdata in rdatas if any(rdata)]
 
 
+WAIT_AFTER_MOVE = "if the domain is moving here, first switch its name servers and wait two days"
+"""Resolvers may ask the former provider for that long, and would reject its answers if they had our DS."""
 _KEY_STEPS = {
     "publish": "waiting for resolvers to see it",
     "replace-ds": "waiting for the old DS to expire from caches",
@@ -127,18 +129,17 @@ def describe_step(signing: ZoneSigning) -> str:
     match signing.step:
         case "signing":
             return "the nodes are signing the zone"
-        # While the parent still leads to another provider, our DS would make the zone fail validation.
         case "signed" if signing.next_s and not signing.ds_tags:
             # Until the leader has asked the parent zone, that may have the DS of an imported key.
             condition = "" if signing.ds_s else ", unless it is already there"
             return (
-                "signed; once resolvers use this cluster, it is safe to add the DS at your registrar "
-                f"after {_minute_after(signing.next_s)}{condition}"
+                "signed; it is safe to add the DS at your registrar "
+                f"after {_minute_after(signing.next_s)}{condition}; {WAIT_AFTER_MOVE}"
             )
         case "signed" if not signing.ds_tags:
             return (
                 "signed, but resolvers cannot verify it until the parent zone has the DS; "
-                "it is safe to add it once resolvers use this cluster"
+                f"{WAIT_AFTER_MOVE}; then it is safe to add the DS"
             )
         case "signed":
             return "signed, and the parent zone has the DS"

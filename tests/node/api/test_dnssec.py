@@ -78,7 +78,7 @@ def test_status_says_who_adds_the_ds(api: Api) -> None:
     sign(api.cluster)
     api.cluster.do(PutZone(child, SETTINGS))
     sign(api.cluster, child)
-    advice = "once resolvers use this cluster, it is safe to add the DS at your registrar after 20"
+    advice = "it is safe to add the DS at your registrar after 20"
     assert advice in api.get(PATH).json()["text"]
     assert "the nodes add the DS to example.org" in api.get("/v1/zones/sub.example.org/dnssec").json()["text"]
 

@@ -70,6 +70,7 @@ def test_name_server_cannot_be_pointed_elsewhere(api: Api, data: str) -> None:
     response = put_file(api, f"{OURS}ns1 {data}")
     assert response.status_code == 409
     assert "point ns1.first.com away" in response.text
+    assert "MX and CNAME" in response.text
     assert addresses(api, "ns1") == [ONE]
 
 

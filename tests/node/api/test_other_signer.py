@@ -42,6 +42,15 @@ def alarm(internet: Internet) -> str:
     return "".join(row["text"] for row in rows if row["code"] == "ds_mismatch")
 
 
+def advice_of_doctor(api: Api) -> str:
+    session = Mock()
+    session.client.read_items.return_value = msgspec.convert(
+        api.get("/v1/zones").json()["items"], list[ListedZone]
+    )
+    (result,) = (row for row in doctor._check_delegations(session) if row.subject == "delegation of first.com")
+    return result.hint
+
+
 def test_alarm_comes_within_a_minute_of_the_switch(internet: Internet) -> None:
     assert not alarm(internet)
     internet.glue = {"ns1.first.com.": ONE}
@@ -135,12 +144,7 @@ def test_no_new_ds_is_advised_during_unsigning(api: Api, internet: Internet) -> 
 def test_foreign_ds_is_named_before_the_switch(api: Api, internet: Internet) -> None:
     internet.glue = {"ns.provider.com.": OTHER}
     internet.check()
-    session = Mock()
-    session.client.read_items.return_value = msgspec.convert(
-        api.get("/v1/zones").json()["items"], list[ListedZone]
-    )
-    (result,) = (row for row in doctor._check_delegations(session) if row.subject == "delegation of first.com")
-    assert "first import its key, or delete the DS" in result.hint
+    assert "first import its key, or delete the DS" in advice_of_doctor(api)
     assert "first import its key, or delete the DS" in api.get("/zones/first.com/delegation").text
 
 
@@ -149,3 +153,11 @@ def test_result_does_not_count_for_another_ds(internet: Internet) -> None:
     internet.running.remove(OTHER)
     internet.ds = [f"1 13 2 {'0' * 64}"]
     assert alarm(internet)
+
+
+def test_advice_names_the_waits_after_the_old_ds_is_gone(api: Api, internet: Internet) -> None:
+    internet.ds = []
+    internet.check()
+    assert "deleted a DS, first wait two days" in advice_of_doctor(api)
+    assert "switch its name servers and wait two days" in api.get("/v1/zones/first.com/dnssec").json()["text"]
+    assert "If the domain is moving here" in api.get("/zones/first.com/dnssec").text

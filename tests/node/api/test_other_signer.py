@@ -92,6 +92,8 @@ def test_all_that_answer_must_have_the_key(internet: Internet) -> None:
     assert alarm(internet)
     internet.running.remove(NEW)
     assert alarm(internet)
+    internet.ds.append(f"1 13 2 {'0' * 64}")
+    assert alarm(internet)
 
 
 def test_silent_address_from_our_zones_keeps_the_alarm(api: Api, internet: Internet) -> None:
@@ -146,13 +148,6 @@ def test_foreign_ds_is_named_before_the_switch(api: Api, internet: Internet) -> 
     internet.check()
     assert "first import its key, or delete the DS" in advice_of_doctor(api)
     assert "first import its key, or delete the DS" in api.get("/zones/first.com/delegation").text
-
-
-def test_result_does_not_count_for_another_ds(internet: Internet) -> None:
-    assert not alarm(internet)
-    internet.running.remove(OTHER)
-    internet.ds = [f"1 13 2 {'0' * 64}"]
-    assert alarm(internet)
 
 
 def test_advice_names_the_waits_after_the_old_ds_is_gone(api: Api, internet: Internet) -> None:

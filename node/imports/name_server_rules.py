@@ -123,7 +123,8 @@ def _keep_addresses(
         raise ImportRefused(
             "conflict",
             f"the source would replace this cluster's name servers; to keep them, {advice.describe_import(present)}; "
-            f"or first change them {advice.set_servers} if the domain is leaving",
+            f"if the domain is leaving, first change them {advice.set_servers}, "
+            "and keep their addresses in the source while any delegation uses them",
         )
     return kept
 

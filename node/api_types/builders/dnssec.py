@@ -106,7 +106,9 @@ def ds_texts(state: State, zone: Name) -> list[str]:
     return [rdata_to_text(DS, rdata) for rdata in rdatas if any(rdata)]
 
 
-WAIT_AFTER_MOVE = "if the domain is moving here, first switch its name servers and wait two days"
+WAIT_AFTER_MOVE = (
+    "if the domain is moving here, do not add it until two days after the name servers have changed"
+)
 """Resolvers may ask the former provider for that long, and would reject its answers if they had our DS."""
 _KEY_STEPS = {
     "publish": "waiting for resolvers to see it",
@@ -139,7 +141,7 @@ def describe_step(signing: ZoneSigning) -> str:
         case "signed" if not signing.ds_tags:
             return (
                 "signed, but resolvers cannot verify it until the parent zone has the DS; "
-                f"{WAIT_AFTER_MOVE}; then it is safe to add the DS"
+                f"{WAIT_AFTER_MOVE}; otherwise it is safe to add it now"
             )
         case "signed":
             return "signed, and the parent zone has the DS"

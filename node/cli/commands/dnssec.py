@@ -165,8 +165,8 @@ def _confirmation(row: SignedZone) -> str:
         return ""
     if row.step == "withdraw-ds":
         return (
-            "if the nodes cannot query the parent zone, wait until the DS has been gone for its TTL and another hour; "
-            f"then: qdns dnssec unsign {row.zone} --force"
+            "if the nodes cannot query the parent zone, wait until the DS has been gone for its TTL plus the key's "
+            f"(usually 1 hour); then: qdns dnssec unsign {row.zone} --force"
         )
     if row.step == "replace-ds":
         command = f"qdns dnssec ds-seen {row.zone} {row.keys[-1].tag}"

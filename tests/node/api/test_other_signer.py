@@ -154,5 +154,5 @@ def test_advice_names_the_waits_after_the_old_ds_is_gone(api: Api, internet: Int
     internet.ds = []
     internet.check()
     assert "deleted a DS, first wait two days" in advice_of_doctor(api)
-    assert "switch its name servers and wait two days" in api.get("/v1/zones/first.com/dnssec").json()["text"]
+    assert "do not add it until two days after" in api.get("/v1/zones/first.com/dnssec").json()["text"]
     assert "If the domain is moving here" in api.get("/zones/first.com/dnssec").text

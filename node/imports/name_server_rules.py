@@ -67,7 +67,7 @@ def review_name_servers(
         cure = f"import the zone's keys, and then change them {advice.set_servers}"
     else:
         cure = advice.describe_import(default_servers)
-    problem = "the NS records name none of this cluster's name servers"
+    problem = "the NS records name none of the present or default name servers"
     return rrsets, [f"warning: {problem}; {cure} if they are your former provider's"]
 
 

@@ -5,8 +5,10 @@ import json
 
 import httpx
 import pytest
+from msgspec.structs import replace
 
 from node.state.name_servers import own_addresses, zone_name_servers
+from node.state.state import State
 from node.zone.name import format_name, from_text
 from tests.support.api.fake_cluster import Api
 from tests.support.api.forms import send
@@ -157,3 +159,12 @@ def test_service_of_the_source_replaces_the_address(api: Api) -> None:
 
 def test_address_of_the_node_counts_among_many(api: Api) -> None:
     assert put_file(api, f"{OURS}$GENERATE 1-5 ns1 A 9.0.0.$\nns1 A {ONE}").status_code == 200
+
+
+def test_dashboard_says_to_create_the_first_zone_empty(api: Api) -> None:
+    advice = "Start your first zone with no records"
+    assert advice not in api.get("/new-zone").text
+    empty = State()
+    api.cluster.state = replace(api.cluster.state, zones=empty.zones, services=empty.services)
+    assert advice in api.get("/new-zone").text
+    assert "Create it empty" in api.get("/").text

@@ -156,3 +156,16 @@ def test_advice_names_the_waits_after_the_old_ds_is_gone(api: Api, internet: Int
     assert "deleted a DS, first wait two days" in advice_of_doctor(api)
     assert "do not add it until two days after" in api.get("/v1/zones/first.com/dnssec").json()["text"]
     assert "If the domain is moving here" in api.get("/zones/first.com/dnssec").text
+
+
+def test_ds_of_a_former_key_is_to_be_deleted_during_unsigning(api: Api, internet: Internet) -> None:
+    state = api.cluster.state
+    former_tag = state.signing[APEX].ds_key.tag ^ 1
+    signing = msgspec.structs.replace(state.signing[APEX], ds_tags=(former_tag,))
+    api.cluster.state = msgspec.structs.replace(state, signing=state.signing.set(APEX, signing))
+    assert "Replace its DS" in api.get("/zones/first.com/dnssec").text
+
+    api.call("DELETE", "/v1/zones/first.com/dnssec").raise_for_status()
+    assert "Delete its DS" in api.get("/zones/first.com/dnssec").text
+    (problem,) = (row for row in api.get("/v1/status").json()["problems"] if row["code"] == "ds_missing")
+    assert problem["next"] == ["qdns", "dnssec", "status", "first.com"]

@@ -406,7 +406,7 @@ def _model(model: type[msgspec.Struct], value: dict[str, Any], path: Path, fault
         faults += [
             DocumentError((*path, key), "is required", "missing-key")
             for key in fields
-            if key in missing and key not in value
+            if key in missing and key not in written
         ]
         return INVALID
 

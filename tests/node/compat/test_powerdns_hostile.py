@@ -216,3 +216,29 @@ def test_token_of_one_zone_cannot_change_or_undo_the_metadata_of_another(api: Ap
             response = limited.put(f"{ZONE_PATH}/metadata/{kind}", json={"metadata": [value]}, headers=bearer())
             assert response.status_code == status
     assert metadata(api) == before
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"records": [{"content": None}]}, {"name": None}, {"type": None}],
+    ids=str,
+)
+def test_null_for_a_required_field_changes_nothing(api: Api, fields: dict[str, Any]) -> None:
+    patch(api, change("REPLACE", NAME, "A", "192.0.2.1")).raise_for_status()
+    response = patch(api, change("REPLACE", NAME, "A", "192.0.2.2") | fields)
+    assert response.status_code == 422
+    assert "is required" in response.json()["error"]
+    assert records(api, NAME, "A") == ["192.0.2.1"]
+
+
+def test_zone_named_null_is_refused(api: Api) -> None:
+    assert api.call("POST", f"{SERVER}/zones", json={"name": None}).status_code == 422
+
+
+def test_optional_null_and_empty_records_are_accepted(api: Api) -> None:
+    patch(
+        api, change("REPLACE", NAME, "A", records=[{"content": "192.0.2.1", "disabled": None}], comments=None)
+    )
+    assert records(api, NAME, "A") == ["192.0.2.1"]
+    patch(api, change("REPLACE", NAME, "A", records=[]))
+    assert records(api, NAME, "A") == []

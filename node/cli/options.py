@@ -62,6 +62,16 @@ def complete_nodes(ctx: click.Context, _: click.Parameter, incomplete: str) -> l
 Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 
 
+def refuse_empty(_ctx: click.Context, _param: click.Parameter, value: str | None) -> str:
+    """Raise ``click.BadParameter`` for an empty value; return an empty text for an omitted one.
+
+    Otherwise ``--zone "$ZONE"`` would select all zones if a script has not set its variable.
+    """
+    if value == "":
+        raise click.BadParameter("it must not be empty")
+    return value or ""
+
+
 class Duration(click.ParamType[float]):
     """A duration in seconds, written ``250ms``, ``5s``, ``2m``."""
 

@@ -122,7 +122,7 @@ class MaintenanceBody(TimedBody):
 class FailoverBody(TimedBody, kw_only=True):
     """The endpoints to fail over to: an address, a name, a pattern of these, a network, tag:TAG or site:SITE."""
 
-    to: Annotated[_Pattern, Meta(examples=["198.51.100.20"])]
+    to: Annotated[_Pattern, Meta(min_length=1, examples=["198.51.100.20"])]
 
 
 def find_endpoints(state: State, patterns: list[str]) -> tuple[EndpointKey, ...]:

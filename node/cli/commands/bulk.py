@@ -10,7 +10,7 @@ import click
 
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command
-from node.cli.options import LogIndex, Seconds, allow_empty_option, complete_zones
+from node.cli.options import LogIndex, Seconds, allow_empty_option, complete_zones, refuse_empty
 from node.cli.output import Json
 from node.cli.session import Session
 from node.cli.writes import change_line, show_answers, show_changes, write_options
@@ -21,13 +21,19 @@ if TYPE_CHECKING:
 
 
 _zone_option = click.option(
-    "--zone", default="", metavar="ZONE", shell_complete=complete_zones, help="Only this zone (all zones)."
+    "--zone",
+    callback=refuse_empty,
+    metavar="ZONE",
+    shell_complete=complete_zones,
+    help="Only this zone (all zones).",
 )
-_name_option = click.option("--name", default="", metavar="PATTERN", help="Name pattern; * matches anything.")
+_name_option = click.option(
+    "--name", callback=refuse_empty, metavar="PATTERN", help="Name pattern; * matches anything."
+)
 
 
 @click.command("replace", cls=Command, example="qdns record replace A 192.0.2.80 192.0.2.81 --dry-run")
-@click.argument("type_", metavar="TYPE")
+@click.argument("type_", callback=refuse_empty, metavar="TYPE")
 @click.argument("old")
 @click.argument("new")
 @_zone_option
@@ -58,9 +64,13 @@ def replace_records(
 )
 @click.argument("ttl", type=Seconds(), metavar="TIME")
 @click.option(
-    "--value", "data", default="", metavar="DATA", help="Only names with this record, such as an address."
+    "--value",
+    "data",
+    callback=refuse_empty,
+    metavar="DATA",
+    help="Only names with this record, such as an address.",
 )
-@click.option("--type", "type_", default="", metavar="TYPE", help="Record type.")
+@click.option("--type", "type_", callback=refuse_empty, metavar="TYPE", help="Record type.")
 @_zone_option
 @_name_option
 @write_options

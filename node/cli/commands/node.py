@@ -26,6 +26,7 @@ from node.cli.options import (
     client_options,
     combine_options,
     complete_nodes,
+    refuse_empty,
 )
 from node.cli.output import Column, Json, age_column, field_column, report, write_stderr
 from node.cli.session import Session
@@ -210,12 +211,12 @@ JOIN_TOKEN_COLUMNS: Sequence[Column[JoinTokenStatus]] = (
 )
 @click.option("--for", "for_s", type=Duration(), metavar="TIME", help="Time until it expires (24h).")
 @click.option("--list", "is_list", is_flag=True, help="List the tokens instead.")
-@click.option("--revoke", metavar="NAME", help="Revoke a token instead.")
+@click.option("--revoke", callback=refuse_empty, metavar="NAME", help="Revoke a token instead.")
 @member_write_options
 def join_token(
     session: Session,
     for_s: float | None,
-    revoke: str | None,
+    revoke: str,
     *,
     address: str | None,
     replica: bool,
@@ -551,6 +552,7 @@ def _fields(row: NodeStatus, status: ClusterStatus, *, is_wide: bool) -> tuple[t
     )
     return (
         ("state", f"{NODE_STATES.get(row.state, row.state)}{_because(row)}"),
+        *((fault.severity, fault.text) for fault in row.faults),
         ("seen by", status.node),
         ("membership", row.member_role),
         *(raft_fields if is_wide else ()),

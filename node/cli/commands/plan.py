@@ -54,7 +54,7 @@ def plan(session: Session, file: Path | None, prune: bool) -> int:
     """
     config = _load(session, file)
     try:
-        planned = decode(TriedPlan, session.client.preview("POST", "/v1/plan", _body(config, prune=prune)))
+        planned = _preview(session, config, prune=prune)
     except RefusedDryRun as refused:
         show_refused(session.out, refused.problem)
         raise
@@ -85,7 +85,7 @@ def apply(session: Session, file: Path | None, prune: bool) -> None:
     All changes take effect together. Shows them first and asks before it deletes anything.
     """
     config = _load(session, file)
-    planned = decode(TriedPlan, session.client.preview("POST", "/v1/plan", _body(config, prune=prune)))
+    planned = _preview(session, config, prune=prune)
     if session.out.is_for_people:
         _show(session, config, planned)
     if not _has_changes(planned):
@@ -140,7 +140,7 @@ def _require_no_differences(session: Session, exported: ExportedFile) -> None:
     except ConfigError as error:
         reasons = ConfigError(error.errors, error.sources).render()
         raise ConfigFailure(f"qdns plan refuses the exported file:\n{reasons}") from None
-    planned = decode(TriedPlan, session.client.preview("POST", "/v1/plan", _body(config, prune=False)))
+    planned = _preview(session, config, prune=False)
     if differences := [change_line(change).strip() for change in planned.changes if change.change != "left"]:
         hint = "if somebody has just changed the cluster, export it again"
         raise Failure(
@@ -171,6 +171,18 @@ def _load(session: Session, file: Path | None) -> "Config":
         if warning.code == "bad-record":
             write_stderr(printable(f"warning: {warning.file}:{warning.line}: {warning.message}"))
     return config
+
+
+def _preview(session: Session, config: "Config", *, prune: bool) -> TriedPlan:
+    """Return what the file would change. Raises ``Failure`` if an empty file would delete something."""
+    planned = decode(TriedPlan, session.client.preview("POST", "/v1/plan", _body(config, prune=prune)))
+    # If "qdns export > all.toml" fails, the shell still leaves an empty file.
+    if planned.counts.removed and not any((config.zones, config.services, config.objects)):
+        raise usage(
+            f"{config.path} has no zones, services or other objects, so --prune would delete all of them",
+            "check that it is the right file, and that it is complete",
+        )
+    return planned
 
 
 def _body(config: "Config", *, prune: bool, agreed: str = "") -> bytes:

@@ -1,0 +1,97 @@
+"""A script's empty variable or empty file changes nothing."""
+
+from pathlib import Path
+
+import pytest
+
+from node.cli.errors import ExitCode
+from node.state.apply.push_targets import TARGET
+from node.state.model.command import DeleteService, DeleteZone, PutZone
+from node.zone.name import from_text
+from tests.support.api.fake_cluster import SETTINGS, WWW, ZONE, FakeCluster
+from tests.support.cli.results import Qdns, RunCommands
+
+REPLACE = "record replace A 192.0.2.80 192.0.2.81 --yes"
+SET_TTL = "record ttl 77 --yes"
+
+
+@pytest.mark.parametrize(
+    ("command", "option"),
+    [
+        (REPLACE, "--zone"),
+        (REPLACE, "--name"),
+        (f"{SET_TTL} --type A", "--zone"),
+        (f"{SET_TTL} --type A", "--name"),
+        (f"{SET_TTL} --type A", "--value"),
+        (f"{SET_TTL} --zone example.org", "--type"),
+    ],
+)
+def test_empty_filter_is_refused(
+    cluster: FakeCluster, run_commands: RunCommands, command: str, option: str
+) -> None:
+    run_commands("record set shop.example.org A 192.0.2.80")
+    index = cluster.state.index
+    (result,) = run_commands(f"{command} {option}=")
+    assert result.code == ExitCode.USAGE
+    assert option in result.err
+    assert cluster.state.index == index
+
+    run_commands(command)
+    assert cluster.state.index > index
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ("record", "replace", "", "192.0.2.80", "192.0.2.81"),
+        ("node", "join-token", "--revoke", ""),
+    ],
+)
+def test_empty_value_is_refused_before_any_request(qdns: Qdns, words: tuple[str, ...]) -> None:
+    result = qdns(*words, "--api", "http://127.0.0.1:1")
+    assert result.code == ExitCode.USAGE
+    assert "must not be empty" in result.err
+
+
+def test_empty_target_does_not_end_a_failover(cluster: FakeCluster, run_commands: RunCommands) -> None:
+    (first,) = run_commands("service failover www.example.org --to 192.0.2.10 --yes")
+    assert first.code == ExitCode.DONE
+    index = cluster.state.index
+    (second,) = run_commands("service failover www.example.org --to= --yes")
+    assert second.code != ExitCode.DONE
+    assert cluster.state.index == index
+
+
+@pytest.mark.parametrize("command", ["plan", "apply --dry-run", "apply --yes"])
+@pytest.mark.parametrize("content", ["", "# a comment\n", "[health]\nrise = 3\n"])
+def test_file_without_objects_prunes_nothing(
+    cluster: FakeCluster, run_commands: RunCommands, tmp_path: Path, command: str, content: str
+) -> None:
+    file = tmp_path / "all.toml"
+    file.write_text(content)
+    (result,) = run_commands(f"{command} -f {file} --prune")
+    assert result.code == ExitCode.USAGE
+    assert f"{file} has no zones" in result.err
+    assert ZONE in cluster.state.zones
+
+
+def test_file_with_one_zone_prunes_the_others(
+    cluster: FakeCluster, run_commands: RunCommands, tmp_path: Path
+) -> None:
+    shop = from_text("shop.test")
+    cluster.do(PutZone(shop, SETTINGS))
+    file = tmp_path / "shop.toml"
+    file.write_text(run_commands("export --zone shop.test")[0].out)
+    run_commands(f"apply -f {file} --prune --yes")
+    assert set(cluster.state.zones) == {shop}
+
+
+def test_empty_file_matches_an_empty_cluster(
+    cluster: FakeCluster, run_commands: RunCommands, tmp_path: Path
+) -> None:
+    for command in (TARGET.delete("knot"), DeleteService(WWW), DeleteZone(ZONE)):
+        cluster.do(command)
+    file = tmp_path / "all.toml"
+    file.touch()
+    (result,) = run_commands(f"apply -f {file} --prune --yes")
+    assert result.code == ExitCode.DONE

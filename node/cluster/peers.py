@@ -26,7 +26,8 @@ from node.util.threads import start_thread
 from raft.consensus.clocks import wall_clock_ms
 from raft.status import PeerStatus, RaftStatus
 
-DEADLINE_S = 1.0
+DEADLINE_S = 2.0
+"""A request takes three round trips of up to 500 ms. Two deadlines must fit into a round of ``ProblemMonitor``."""
 CACHE_S = 1.0
 THREADS_MAX = 64
 """A node that does not answer occupies a thread until the deadline, or until the resolver gives up."""

@@ -10,10 +10,9 @@ from shlex import join
 from starlette.responses import RedirectResponse, Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Reply, Request
+from node.api.http.http_types import Compute, Reply, Request
 from node.api.record_index import natural_key
 from node.api.traffic import RANGES_S, ask_nodes
-from node.api.v1.status import compute_with_status
 from node.api_types.field_types import Row
 from node.api_types.problem_summary import SERVICE_FAILURES, count_running, merge_problems
 from node.api_types.problems import StatusProblem
@@ -24,6 +23,7 @@ from node.dashboard.layout import as_sentence, find_names, page, render_page, ur
 from node.dashboard.sentences import activity_lines
 from node.dashboard.traffic import read_range, summarize
 from node.health.terms import PING_ADVICE
+from node.monitoring.cluster_status import build_status
 from node.probe.history import uptime_percent
 from node.state.changes.older_events import iter_kept_events
 from node.state.state import ZoneView
@@ -82,11 +82,11 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
     chosen = read_range(request, "24h")
     now_s = context.cluster.now_ms() // 1000
     # Home is open all day, so it leaves the replicas alone; there can be dozens.
-    charted, last_hour = await asyncio.gather(
-        *(
-            ask_nodes(context, TrafficQuestion(now_s, RANGES_S[key]), asks_replicas=False)
-            for key in (chosen, "1h")
-        )
+    # All requests go out together, or a silent node would delay the page once for each of them.
+    answers, charted, last_hour = await asyncio.gather(
+        context.peers.ask(),
+        ask_nodes(context, TrafficQuestion(now_s, RANGES_S[chosen]), asks_replicas=False),
+        ask_nodes(context, TrafficQuestion(now_s, RANGES_S["1h"]), asks_replicas=False),
     )
     steps = zip(charted.question.starts_s, charted.rates(), strict=True)
     has_history = any(rate is not None for start_s, rate in steps if start_s < now_s - RANGES_S["1h"])
@@ -95,7 +95,8 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
         chosen = "1h"
         charted = last_hour
 
-    def show(context: ApiContext, status: ClusterStatus) -> Response:
+    def show(context: ApiContext) -> Response:
+        status = build_status(context, answers)
         state = context.state()
         make_badge = frozen_badge if status.frozen else health_badge
         badges = {fqdn: make_badge(stored) for fqdn, stored in state.services.items()}
@@ -122,7 +123,7 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
             activity=list(islice(activity_lines(state, iter_kept_events(state)), ACTIVITY_SHOWN)),
         )
 
-    return await compute_with_status(context, show)
+    return Compute(lambda: show(context.for_thread()))
 
 
 def _service_rows(context: ApiContext, badges: Mapping[Name, Badge]) -> list[Row]:

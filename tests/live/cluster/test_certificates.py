@@ -149,7 +149,7 @@ def test_renew_and_revoke_while_the_cluster_runs(cluster: TlsCluster) -> None:
     wait_until(lambda: cluster.is_healthy(*NAMES), "all nodes are well")
 
     def have_new_certificates() -> bool:
-        # The row of a node that has not answered within a second has no certificate.
+        # The row of a node that has not answered in time has no certificate.
         certificates = [row.get("certificate") for row in cluster.status("ns2").get("nodes", ())]
         return len(certificates) == len(NAMES) and all(
             certificate and certificate["days_left"] > 800 for certificate in certificates

@@ -25,5 +25,5 @@ def test_hanging_resolver_blocks_neither_the_answer_nor_the_exit() -> None:
     result = subprocess.run(
         command, capture_output=True, text=True, timeout=60, check=True, cwd=Path(__file__).parents[3]
     )
-    assert result.stdout == "no answer within 1 second with 2 threads\n"
+    assert result.stdout == "no answer within 2 seconds with 2 threads\n"
     assert result.stderr == ""

@@ -14,13 +14,13 @@ import structlog
 from msgspec import structs
 
 from node.api_types.problems import StatusProblem
-from node.cluster.peers import PeerAnswer
+from node.cluster.peers import DEADLINE_S, PeerAnswer
 from node.daemon import problem_monitor
 from node.daemon.problem_monitor import ProblemMonitor
 from node.monitoring.cluster_status import monitor_row
 from node.notify.alarm_file import FILE_NAME
 from node.notify.alarms import CONFIRMING_ROUNDS, Alarm
-from node.notify.problems import START_ROUNDS
+from node.notify.problems import ROUND_S, START_ROUNDS
 from node.notify.settings import NotifierSettings, Receiver, Webhook
 from node.state.apply.push_targets import TARGET
 from node.state.notification import Notification
@@ -31,6 +31,7 @@ from node.zone.name import from_text
 from tests.support.api.fake_cluster import SEED, FakeCluster
 from tests.support.api.replicas import with_replicas
 from tests.support.api.status import as_json, decided, peers, read_node, read_status
+from tests.support.probe.virtual_time import run_virtually
 
 SETTINGS = NotifierSettings("prod", {"ops": Receiver("ops", Webhook("https://hooks.example.net/"))})
 TABLE = Fault("answers_slow", "warning", "the answer table has failed")
@@ -286,3 +287,21 @@ def test_alarm_of_another_node_is_checked_for_a_few_rounds(
     watched.answers["ns2"] = PeerAnswer(row)
     watched.run(3 * CONFIRMING_ROUNDS)
     assert checked == [from_text("lost.com")] * checks
+
+
+def test_silent_voter_and_replica_do_not_delay_the_next_round(cluster: FakeCluster) -> None:
+    monitor = Watched(cluster).monitor
+    starts_s = []
+
+    async def wait_for_both() -> None:
+        starts_s.append(asyncio.get_running_loop().time())
+        await asyncio.sleep(2 * DEADLINE_S)
+
+    async def run_rounds() -> None:
+        await monitor.start()
+        await asyncio.sleep(4 * ROUND_S)
+        await monitor.stop()
+
+    monitor.check_once = wait_for_both  # type: ignore[method-assign]
+    run_virtually(run_rounds)
+    assert starts_s[1] - starts_s[0] == pytest.approx(ROUND_S)

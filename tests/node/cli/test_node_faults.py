@@ -1,0 +1,25 @@
+"""The command and the page to which the fault of a node leads show that fault."""
+
+import pytest
+
+from node.util.faults import Fault, faults
+from tests.support.api.fake_cluster import Api, FakeCluster
+from tests.support.cli.results import RunCommands
+
+FAULT = Fault("backup_failing", "warning", "its hourly backups fail")
+
+
+@pytest.fixture(autouse=True)
+def _fault() -> None:
+    faults.begin(FAULT)
+
+
+def test_suggested_command_shows_the_fault(cluster: FakeCluster, run_commands: RunCommands) -> None:
+    problems = Api(cluster).get("/v1/status").json()["problems"]
+    (words,) = (problem["next"] for problem in problems if problem["code"] == FAULT.code)
+    (result,) = run_commands(" ".join(words[1:]))
+    assert FAULT.text in result.out
+
+
+def test_page_of_the_nodes_shows_the_fault(cluster: FakeCluster) -> None:
+    assert FAULT.text in Api(cluster).get("/nodes").text

@@ -29,9 +29,9 @@ def preview(context: ApiContext, request: Request, proposal: Proposal) -> Respon
     after = applied.state
     request.warnings += iter_security_warnings(context, request.identity, after, after.index)
     request.warnings += iter_service_warnings(after, proposal.command, after.index)
-    request.warnings += iter_fallback_warnings(visible.whole, after, proposal.command)
     request.warnings += iter_drill_warnings(after, proposal.command)
     request.warnings += effect_warnings(after, request.identity, after.index)
+    request.warnings += iter_fallback_warnings(visible.whole, after, proposal.command)
     check_outcome(after, (*proposal.staging, proposal.command), request, context)
     if isinstance(visible, ZoneView):
         after = msgspec.structs.replace(visible, source=after)

@@ -4,6 +4,7 @@ from itertools import permutations
 
 import pytest
 
+from node.api.dispatch import WARNINGS_MAX
 from node.api.write_warnings import iter_fallback_warnings, iter_pool_warnings
 from node.health.service import Failback, HostName, IpAddress
 from node.state.model.command import Command, DeleteService
@@ -119,3 +120,17 @@ def test_api_sends_the_warning_about_a_drained_fallback(api: Api, query: str) ->
     response = api.put(f"/v1/services/eu.example.org/endpoints/{FIRST}/drain{query}", json={})
     assert response.is_success, response.text
     assert "published as the fallback" in response.headers["Qdns-Warning"]
+
+
+@pytest.mark.parametrize("query", ["", "&dry_run=true"])
+def test_advice_on_fallbacks_does_not_hide_an_outage(api: Api, query: str) -> None:
+    for number in range(WARNINGS_MAX):
+        name = f"a{number}.example.org"
+        api.cluster.do(unchecked(name, FIRST, SECOND, fallback=(IpAddress(FIRST),), when_down="fallback"))
+    shop = "shop.example.org"
+    api.cluster.do(pool(shop, FIRST, STANDBY))
+    api.cluster.vote(FIRST, True, "ns1", "ns2", fqdn=from_text(shop))
+    api.cluster.vote(STANDBY, False, "ns1", "ns2", fqdn=from_text(shop))
+    body = {"endpoints": [f"*/{FIRST}"], "action": "drain"}
+    response = api.call("POST", f"/v1/overrides?allow_empty=true{query}", json=body)
+    assert f"{shop} has no healthy endpoint" in response.headers["Qdns-Warning"]

@@ -540,7 +540,9 @@ def test_outdated_delegation_gets_a_warning(api: Api, query: str) -> None:
     put_subzone(api, "old.example.net")
     saved = back_up(api)
     put_subzone(api, "new.example.net")
-    assert "to old.example.net, but that zone now has new.example.net" in restore_warnings(api, saved, query)
+    warnings = restore_warnings(api, saved, query)
+    assert "to old.example.net, but that zone now has new.example.net" in warnings
+    assert "any outdated DS" in warnings
 
 
 @pytest.mark.parametrize("has_moved", [False, True])
@@ -558,7 +560,9 @@ def test_delegation_of_a_deleted_subzone_is_outdated_unless_it_has_moved(api: Ap
     put_subzone(api, "ns.provider.example" if has_moved else format_name(SETTINGS.nameservers[0]))
     saved = back_up(api)
     do(api, DeleteZone(LAB))
-    assert ("no longer has that zone" in restore_warnings(api, saved)) != has_moved
+    warnings = restore_warnings(api, saved)
+    assert ("no longer has that zone" in warnings) != has_moved
+    assert ("the delegation and any DS" in warnings) != has_moved
 
 
 def test_cname_that_a_later_subzone_replaces_gets_a_warning(api: Api) -> None:

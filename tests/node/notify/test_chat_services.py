@@ -1,6 +1,7 @@
 """Each supported chat service, with the requests of its plugin recorded instead of sent."""
 
 import asyncio
+import io
 import json
 from typing import Any
 from urllib.parse import unquote_plus
@@ -72,10 +73,11 @@ def bodies(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     sent: list[str] = []
 
     def record(_method: str, url: str, **options: Any) -> requests.Response:
-        sent.append(unquote_plus(str(options.get("data") or options.get("json"))))
+        body = options.get("data") or options.get("json")
+        sent.append(unquote_plus(body.decode() if isinstance(body, bytes) else str(body)))
         response = requests.Response()
         response.status_code = 200
-        response._content = b"ok" if "hooks.slack.com" in url else json.dumps(REPLY).encode()
+        response.raw = io.BytesIO(b"ok" if "hooks.slack.com" in url else json.dumps(REPLY).encode())
         return response
 
     monkeypatch.setattr(chat_requests, "_request", record)

@@ -8,13 +8,15 @@ import httpx
 import pytest
 
 from node.api import first_addresses
+from node.api.http.http_types import Identity
 from node.probe.hosts.resolver import AddressAnswer
 from node.state.apply.tokens import TOKEN
+from node.state.model.command import PutService
 from node.state.model.command_types import ApiToken
 from node.state.state import addresses_of
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, A
-from tests.support.api.fake_cluster import WWW, ZONE, Api, FakeCluster
+from tests.support.api.fake_cluster import WWW, ZONE, Api, FakeCluster, service
 from tests.support.api.tokens import bearer, digest_of
 from tests.support.probe.resolvers import SERVFAIL, StubResolver
 
@@ -220,3 +222,16 @@ def test_deletion_of_a_target_gives_a_warning(api: Api, cluster: FakeCluster, is
 
 def test_endpoint_with_a_port_is_explained(api: Api) -> None:
     assert "put the scheme and the port in the check" in api.put(APP_PATH, json=body(f"{LB}:8080")).text
+
+
+def test_write_is_not_blamed_for_the_outage_of_a_later_one(cluster: FakeCluster) -> None:
+    cluster.do(PutService(service("192.0.2.1", fqdn=APP)))
+    cluster.vote("192.0.2.1", True, "ns1", "ns2", fqdn=APP)
+    cluster.vote("192.0.2.1", False, "ns1", fqdn=APP)
+    index = cluster.state.index
+    cluster.vote("192.0.2.1", False, "ns2", fqdn=APP)
+    admin = Identity("admin", ("admin",))
+    assert "app.example.org has no healthy endpoint" in " ".join(
+        first_addresses.effect_warnings(cluster.state, admin, index + 1)
+    )
+    assert first_addresses.effect_warnings(cluster.state, admin, index) == []

@@ -23,16 +23,19 @@ DS = "12345 13 2 " + "ab" * 32
 class Server(asyncio.DatagramProtocol):
     """Answers each query with these DS records."""
 
-    def __init__(self, *records: str, rcode: dns.rcode.Rcode = dns.rcode.NOERROR) -> None:
+    def __init__(
+        self, *records: str, rcode: dns.rcode.Rcode = dns.rcode.NOERROR, flags: dns.flags.Flag = dns.flags.AA
+    ) -> None:
         self._records = records
         self._rcode = rcode
+        self._flags = flags
 
     def connection_made(self, transport: Any) -> None:
         self._transport = transport
 
     def datagram_received(self, data: bytes, addr: tuple[str, int]) -> None:
         response = dns.message.make_response(dns.message.from_wire(data))
-        response.flags |= dns.flags.AA
+        response.flags |= self._flags
         response.set_rcode(self._rcode)
         if self._records:
             response.answer.append(dns.rrset.from_text("example.org.", 600, "IN", "DS", *self._records))
@@ -73,6 +76,11 @@ def test_all_servers_have_the_same_ds() -> None:
     assert {int.from_bytes(rdata[:2]) for rdata in found.rdatas} == {12345}
     assert found.ttl == 600
     assert with_servers(Server(), Server(rcode=dns.rcode.NXDOMAIN)) == ParentDs()
+
+
+def test_remaining_ttl_of_a_resolver_is_not_believed() -> None:
+    """Other caches may have fetched the DS later, and keep it for much longer."""
+    assert with_servers(Server(DS, flags=dns.flags.RA)).ttl == 86_400
 
 
 @pytest.mark.parametrize(

@@ -31,3 +31,11 @@ def test_joining_machine_listens_on_its_own_address(host: str, expected: str) ->
     machine = LocalMachine("ns2", "192.0.2.2:7300", 7380, None, "", Path("data"), has_runtime_directory=True)
     text = for_machine({"cluster": {}, "api": {"dyndns_listen": f"{host}:8245"}}, machine, 53, "voter", ())
     assert tomllib.loads(text)["api"]["dyndns_listen"] == f"{expected}:8245"
+
+
+def test_machine_behind_nat_listens_on_its_bind_address() -> None:
+    machine = LocalMachine(
+        "ns2", "192.0.2.2:7300", 7380, "10.0.0.2", "", Path("data"), has_runtime_directory=True
+    )
+    text = for_machine({"cluster": {}, "api": {"dyndns_listen": "192.0.2.1:8245"}}, machine, 53, "voter", ())
+    assert tomllib.loads(text)["api"]["dyndns_listen"] == "10.0.0.2:8245"

@@ -431,6 +431,20 @@ def test_route53_wildcards_and_many_records() -> None:
         assert len(service.fake.rrsets) == 7
 
 
+def test_route53_batches_count_deleted_records() -> None:
+    for service in serve("route53"):
+        assert isinstance(service.fake, FakeRoute53)
+        service.fake.batch_records_max = 400
+        texts = tuple(f"198.51.100.{number}" for number in range(100))
+        names = [f"big{number}" for number in range(5)]
+        service.push(*(desired(*texts, name=name) for name in names))
+        service.fake.requests.clear()
+        service.push(*(desired("192.0.2.1", known=texts, name=name) for name in names))
+        assert [list(rdatas) for _, rdatas in service.fake.rrsets.values()] == [["192.0.2.1"]] * len(names)
+        # A refused batch is sent again in parts, so only the number of requests shows that it was too large.
+        assert sum(request.startswith("POST") for request in service.fake.requests) == 2
+
+
 def test_aws_signature() -> None:
     """Test vectors of AWS, and a temporary key."""
     token = FakeRoute53.token

@@ -143,6 +143,8 @@ def finish(session: Session) -> None:
 
     It raises the format of the cluster. Until then, any node can go back to the old version. Afterwards, the old
     version refuses to start. It is refused while a node runs the old version, or a voter does not answer.
+
+    If the new version has the same format, there is nothing to finish, and you can still go back.
     """
     status = session.client.read(UpgradeStatus, "/v1/upgrade")
     if status.step in ("upgrade", "wait"):

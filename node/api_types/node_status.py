@@ -6,7 +6,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from node.api_types.field_types import Timestamp, doc
 from node.api_types.problems import StatusProblem
-from node.util.faults import Fault
+from node.util.faults import ANSWERS_OUTDATED, Fault
 
 NodeState = Literal[
     "ready",
@@ -172,3 +172,8 @@ class NodeStatus(Struct):
         dict[str, ReplicaReport] | UnsetType, doc("reports on the replicas, by name; only with scope=local")
     ] = UNSET
     since_at: Timestamp = None
+
+    @property
+    def own_faults(self) -> list[Fault]:
+        """The faults without those about other nodes, whose advice "stop it" must not seem to mean this one."""
+        return [fault for fault in self.faults if fault.code != ANSWERS_OUTDATED]

@@ -552,7 +552,7 @@ def _fields(row: NodeStatus, status: ClusterStatus, *, is_wide: bool) -> tuple[t
     )
     return (
         ("state", f"{NODE_STATES.get(row.state, row.state)}{_because(row)}"),
-        *((fault.severity, fault.text) for fault in row.faults),
+        *((fault.severity, fault.text) for fault in row.own_faults),
         ("seen by", status.node),
         ("membership", row.member_role),
         *(raft_fields if is_wide else ()),

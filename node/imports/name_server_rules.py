@@ -116,7 +116,8 @@ def _keep_addresses(
         raise ImportRefused(
             "conflict",
             f"the source would point {_listed(moved)} away from this cluster; import a copy of the zone file "
-            "without these records, in which MX and CNAME records that name these servers have another target; "
+            "without these records, in which MX and CNAME records that name these servers have another target, "
+            f"and {advice.describe_import(present)}; "
             f"or first change the addresses {advice.set_address} if the domain is leaving",
         )
     if ours_before and not ours_after:

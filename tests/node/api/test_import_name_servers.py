@@ -55,6 +55,14 @@ def test_name_server_keeps_its_address(api: Api, records: str) -> None:
     assert addresses(api, "ns1") == [ONE]
 
 
+def test_kept_addresses_do_not_count_as_records_of_the_file(api: Api) -> None:
+    assert put_file(api, OURS).json()["records"] == 4
+
+
+def test_dname_that_hides_a_kept_address_gets_a_warning(api: Api) -> None:
+    assert "ns1.first.com. is hidden by the DNAME" in import_warnings(api, f"{OURS}@ DNAME other.com.")
+
+
 def test_name_server_keeps_its_alias(api: Api) -> None:
     records = f"{OURS}@ NS ns3\nhost A {NEW}\n"
     put_file(api, f"{records}ns3 ALIAS host").raise_for_status()
@@ -73,6 +81,7 @@ def test_name_server_cannot_be_pointed_elsewhere(api: Api, data: str) -> None:
     assert response.status_code == 409
     assert "point ns1.first.com away" in response.text
     assert "MX and CNAME" in response.text
+    assert "--ns ns1.first.com --ns ns2.first.com" in response.text
     assert addresses(api, "ns1") == [ONE]
 
 

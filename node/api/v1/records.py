@@ -59,7 +59,9 @@ def plan_records(state: State, body: RecordsBody) -> Plan:
             read_rdatas(type_, [text], zone, f"/{key}")[0] if type_ and text else None
             for key, text in (("data", body.data), ("new_data", body.new_data))
         )
-        selection = RecordSelection(zone, read_pattern(body.name).removesuffix("."), type_, old)
+        pattern = read_pattern(body.name)
+        # With empty variables, "$HOST.$ZONE" is a dot. It must not become the empty pattern, which matches all names.
+        selection = RecordSelection(zone, pattern.removesuffix(".") or pattern, type_, old)
         return plan_change(state, selection, new, body.new_ttl, raise_if_cancelled)
     except TooManyDifferences as error:
         raise Problem("too_large", str(error), "select fewer records: add a zone or a name") from None

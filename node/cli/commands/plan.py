@@ -174,13 +174,14 @@ def _load(session: Session, file: Path | None) -> "Config":
 
 
 def _preview(session: Session, config: "Config", *, prune: bool) -> TriedPlan:
-    """Return what the file would change. Raises ``Failure`` if an empty file would delete something."""
+    """Return what the file would change. Raises ``Failure`` if one without DNS data would delete something."""
     planned = decode(TriedPlan, session.client.preview("POST", "/v1/plan", _body(config, prune=prune)))
     # If "qdns export > all.toml" fails, the shell still leaves an empty file.
-    if planned.counts.removed and not any((config.zones, config.services, config.objects)):
+    if planned.counts.removed and not config.has_dns_data:
+        session.warnings.clear()  # they describe a change that will not happen
         raise usage(
-            f"{config.path} has no zones, services or other objects, so --prune would delete all of them",
-            "check that it is the right file, and that it is complete",
+            f"{config.path} has no zones or services, so --prune would leave the cluster empty",
+            "check that the file is complete; to delete your last zone, use qdns zone delete",
         )
     return planned
 

@@ -8,7 +8,7 @@ from node.cli.errors import ExitCode
 from node.state.apply.push_targets import TARGET
 from node.state.model.command import DeleteService, DeleteZone, PutZone
 from node.zone.name import from_text
-from tests.support.api.fake_cluster import SETTINGS, WWW, ZONE, FakeCluster
+from tests.support.api.fake_cluster import SETTINGS, WWW, ZONE, Api, FakeCluster
 from tests.support.cli.results import Qdns, RunCommands
 
 REPLACE = "record replace A 192.0.2.80 192.0.2.81 --yes"
@@ -45,6 +45,8 @@ def test_empty_filter_is_refused(
     [
         ("record", "replace", "", "192.0.2.80", "192.0.2.81"),
         ("node", "join-token", "--revoke", ""),
+        ("service", "failover", "www.example.org", "--to", ""),
+        ("import", "example.org.zone", "--zone", ""),
     ],
 )
 def test_empty_value_is_refused_before_any_request(qdns: Qdns, words: tuple[str, ...]) -> None:
@@ -53,18 +55,25 @@ def test_empty_value_is_refused_before_any_request(qdns: Qdns, words: tuple[str,
     assert "must not be empty" in result.err
 
 
+def test_dot_does_not_match_all_names(cluster: FakeCluster, run_commands: RunCommands) -> None:
+    run_commands("record set shop.example.org A 192.0.2.80")
+    index = cluster.state.index
+    (result,) = run_commands(f"{REPLACE} --name .")
+    assert result.out == "no changes\n"
+    assert cluster.state.index == index
+
+
 def test_empty_target_does_not_end_a_failover(cluster: FakeCluster, run_commands: RunCommands) -> None:
     (first,) = run_commands("service failover www.example.org --to 192.0.2.10 --yes")
     assert first.code == ExitCode.DONE
     index = cluster.state.index
-    (second,) = run_commands("service failover www.example.org --to= --yes")
-    assert second.code != ExitCode.DONE
+    assert Api(cluster).put("/v1/services/www.example.org/failover", json={"to": ""}).status_code == 422
     assert cluster.state.index == index
 
 
 @pytest.mark.parametrize("command", ["plan", "apply --dry-run", "apply --yes"])
-@pytest.mark.parametrize("content", ["", "# a comment\n", "[health]\nrise = 3\n"])
-def test_file_without_objects_prunes_nothing(
+@pytest.mark.parametrize("content", ["", "# a comment\n", "[health]\nrise = 3\n", "[settings]\n"])
+def test_file_without_zones_prunes_nothing(
     cluster: FakeCluster, run_commands: RunCommands, tmp_path: Path, command: str, content: str
 ) -> None:
     file = tmp_path / "all.toml"
@@ -84,6 +93,16 @@ def test_file_with_one_zone_prunes_the_others(
     file.write_text(run_commands("export --zone shop.test")[0].out)
     run_commands(f"apply -f {file} --prune --yes")
     assert set(cluster.state.zones) == {shop}
+
+
+def test_secondary_zone_counts_as_a_zone(
+    cluster: FakeCluster, run_commands: RunCommands, tmp_path: Path
+) -> None:
+    Api(cluster).put("/v1/zones/shop.test/source", json={"primary": ["11.0.0.9"]}).raise_for_status()
+    file = tmp_path / "shop.toml"
+    file.write_text(run_commands("export --zone shop.test")[0].out)
+    run_commands(f"apply -f {file} --prune --yes")
+    assert set(cluster.state.zones) == {from_text("shop.test")}
 
 
 def test_empty_file_matches_an_empty_cluster(

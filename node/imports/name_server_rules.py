@@ -117,7 +117,7 @@ def _keep_addresses(
             "conflict",
             f"the source would point {_listed(moved)} away from this cluster; import a copy of the zone file "
             "without these records, in which MX and CNAME records that name these servers have another target, "
-            f"and {advice.describe_import(present)}; "
+            "and the NS records list all of this cluster's name servers instead of the former provider's; "
             f"or first change the addresses {advice.set_address} if the domain is leaving",
         )
     if ours_before and not ours_after:

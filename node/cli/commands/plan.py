@@ -180,8 +180,8 @@ def _preview(session: Session, config: "Config", *, prune: bool) -> TriedPlan:
     if planned.counts.removed and not config.has_dns_data:
         session.warnings.clear()  # they describe a change that will not happen
         raise usage(
-            f"{config.path} has no zones or services, so --prune would leave the cluster empty",
-            "check that the file is complete; to delete your last zone, use qdns zone delete",
+            f"{config.path} has no zones or services, so it cannot be used with --prune",
+            "check that the file is complete; if it is, delete the remaining objects one by one",
         )
     return planned
 

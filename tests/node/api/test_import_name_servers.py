@@ -81,7 +81,7 @@ def test_name_server_cannot_be_pointed_elsewhere(api: Api, data: str) -> None:
     assert response.status_code == 409
     assert "point ns1.first.com away" in response.text
     assert "MX and CNAME" in response.text
-    assert "--ns ns1.first.com --ns ns2.first.com" in response.text
+    assert "list all of this cluster's name servers" in response.text
     assert addresses(api, "ns1") == [ONE]
 
 

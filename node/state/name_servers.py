@@ -11,11 +11,11 @@ from typing import NamedTuple
 
 from node.state.kinds import SINGLE_KEY
 from node.state.model.settings_types import FirstZone
-from node.state.model.zone_settings import nameservers_of, zone_settings
+from node.state.model.zone_settings import zone_settings
 from node.state.state import State, has_publisher, is_loaded, is_served, parent_zone, zone_above
 from node.util.addresses import host_of
 from node.zone.field_types import NO_NAME
-from node.zone.name import Name, format_name, from_text, iter_ancestors, wildcard_of
+from node.zone.name import Name, format_name, from_text, from_wire, iter_ancestors, wildcard_of
 from node.zone.rrset import AAAA, CNAME, DNAME, NS, A, RRset
 from node.zone.zone import Zone
 
@@ -156,7 +156,8 @@ def node_addresses(state: State) -> dict[str, str]:
 def name_servers_at(zone: Zone, name: Name) -> tuple[Name, ...]:
     """Return the first targets of the NS records at a name of a zone."""
     rrset = zone.get(name, NS)
-    return () if rrset is None or rrset.disabled else nameservers_of(rrset)[:SERVERS_MAX]
+    rdatas = () if rrset is None or rrset.disabled else rrset.rdatas[:SERVERS_MAX]
+    return tuple(map(from_wire, rdatas))
 
 
 def all_name_servers(state: State) -> dict[Name, list[Name]]:

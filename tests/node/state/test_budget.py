@@ -62,6 +62,15 @@ def test_no_entry_of_a_tenant_exceeds_the_budget(requests: list[TenantRequest]) 
     assert state.zones == cluster.state.zones
 
 
+def test_deletion_of_a_zone_does_not_read_all_name_servers_of_another() -> None:
+    cluster = TenantCluster()
+    assert cluster.send(Transfer("copy.corp.test", (MANY_SERVERS,)))
+    assert cluster.send(HttpRequest("PUT", "/v1/zones/tenant.test", {"nameservers": ["www.victim.test"]}))
+    state = cluster.state
+    assert cluster.send(HttpRequest("DELETE", "/v1/zones/tenant.test"))
+    apply_counting_calls(state, cluster.entries[-1], api.KEYRING)
+
+
 @pytest.mark.parametrize("name", SHAPES)
 def test_work_of_every_shape_is_charged_alike_after_a_snapshot(name: str) -> None:
     *commands, command = SHAPES[name](6)

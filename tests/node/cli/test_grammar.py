@@ -24,7 +24,6 @@ NOT_IN_THE_LOG = {
     "notify test": "only sends a message",
     "tsig test": "only sends queries",
     "log level": "concerns one process until its restart",
-    "plan": "is the dry run of apply",
 }
 SAME_MEANING = {
     "--algorithm": "the algorithm of the key",

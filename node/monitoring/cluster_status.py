@@ -26,6 +26,7 @@ from node.cluster.peers import PeerAnswer, announced_url
 from node.metrics.counters import ProbeSummary
 from node.monitoring.cluster_problems import find_problems
 from node.monitoring.context import NodeContext
+from node.monitoring.delegations import find_resolver_faults
 from node.monitoring.replica_rows import best_reports, report_replicas
 from node.monitoring.upgrade_status import newest_read, nodes_blocking_upgrade
 from node.state.model.command import Member
@@ -88,7 +89,7 @@ def local_row(context: NodeContext, *, has_digest: bool = True) -> NodeStatus:
         refusals=dict(replica.refusals),
         unreadable=_list_unreadable(context, replica),
         secondary_warnings=list(context.dns.monitor.warnings),
-        faults=list(faults.present()),
+        faults=[*faults.present(), *find_resolver_faults(context.delegations, context.state())],
         replica_problems=list(context.findings.replica_problems),
         clock_ms=context.cluster.now_ms() + round(1000 * replica.clock.offsets_s.get(context.node, 0.0)),
         replicas=report_replicas(replica),

@@ -12,6 +12,7 @@ from typing import Literal
 import structlog
 
 from node.api_types.problem_summary import CONSEQUENCES
+from node.util.faults import NOT_RESOLVING
 
 logger = structlog.get_logger()
 
@@ -29,6 +30,8 @@ OTHERS = "others"
 """The subject of the single problem that stands for all those beyond ``SUBJECTS_MAX``."""
 _HIDING = ("node_unreachable", "node_status_unknown", "node_halted")
 """With one of these, the status of a node lacks the later ones, and may lack any other problem."""
+REBOOT_ROUNDS = 120
+"""Rounds for which an absent node is expected to come back and repeat what only it sees."""
 AFTERMATH_ROUNDS = 72
 """Rounds by which a consequence may outlast its cause. A node may need minutes to catch up."""
 
@@ -100,6 +103,11 @@ class ProblemTracker:
     def is_hidden(self, key: ProblemKey) -> bool:
         """Return whether a problem concerns a node whose status is incomplete, and so must not count as resolved."""
         code, subject = key
+        if code == NOT_RESOLVING:  # its subject does not say which nodes have reported it
+            return any(
+                cause in _HIDING and tracked.rounds_seen <= REBOOT_ROUNDS
+                for (cause, _), tracked in self.tracked.items()
+            )
         causes = _HIDING[: _HIDING.index(code)] if code in _HIDING else _HIDING
         return any((cause, subject) in self.tracked for cause in causes)
 

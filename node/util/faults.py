@@ -22,6 +22,8 @@ ANSWERS_SLOW = "answers_slow"
 """The code for every cause that makes the main process answer in place of the workers. The text names the cause."""
 ANSWERS_OUTDATED = "answers_outdated"
 """The code of the leader's fault about another node. Its subject is that node, and its text begins with that name."""
+NOT_RESOLVING = "not_resolving"
+"""The code for zones that a node's resolver cannot resolve. One node's word is enough for an alarm."""
 
 FaultSeverity = Literal["critical", "warning", "note"]
 _SEVERITIES = ("critical", "warning", "note")

@@ -1,6 +1,6 @@
 """The machines of the guides, in namespaces without a route out.
 
-ns1 to ns5 have the addresses 192.0.2.1 to 192.0.2.5, and ``laptop`` has 192.0.2.100. Each sees the programs of this
+ns1 to ns6 have the addresses 192.0.2.1 to 192.0.2.6, and ``laptop`` has 192.0.2.100. Each sees the programs of this
 machine, but what it writes to /etc, /var and /run is its own. ``web`` has all addresses of 203.0.113.0/24 and
 198.51.100.0/24, and answers HTTP on port 80 of each.
 """
@@ -15,7 +15,7 @@ from pathlib import Path
 
 from tests.support.documents import QDNS, ROOT
 
-_HOST_NUMBERS = {"laptop": 100} | {f"ns{number}": number for number in range(1, 6)}
+_HOST_NUMBERS = {"laptop": 100} | {f"ns{number}": number for number in range(1, 7)}
 _PRIVATE_FILES = """
 mkdir $HOME/../layers; mount -t tmpfs none $HOME/../layers
 for top in etc var; do

@@ -15,7 +15,7 @@ from tests.live.docs.guide_machines import GuideMachine, GuideNetwork
 from tests.live.receivers import read_inbox
 from tests.support.wait import wait_until
 
-PROGRAMS = ("named", "dnssec-signzone", "unbound", "dig", "curl")
+PROGRAMS = ("named", "dnssec-signzone", "unbound", "dig", "curl", "nft")
 PREFIX = "192.88.99"
 NS1 = f"{PREFIX}.1"
 NS2 = f"{PREFIX}.2"
@@ -124,6 +124,22 @@ class VisitorResolver:
         return ResolverAnswer(state, set(re.findall(r"\sIN\s+A\s+(\S+)", output)))
 
 
+class BindResolver:
+    """A resolver whose cache is never emptied. Unlike Unbound, BIND does not look for glue when a name is missing."""
+
+    def __init__(self, machine: GuideMachine) -> None:
+        self._machine = machine
+        machine.prepare("sh $SOURCE/tests/live/docs/start_bind.sh")
+        stub = f"zone zz {{ type static-stub; server-addresses {{ {REGISTRY}; }}; }};"
+        _write_file(machine, "/etc/bind/named.conf.local", stub)
+        machine.prepare(
+            "sed -i 's/recursion no;/qname-minimization off;/' /etc/bind/named.conf; rndc reconfig; rndc flush"
+        )
+
+    def look_up(self, name: str) -> set[str]:
+        return set(self._machine.prepare(f"dig +short +timeout=30 {name} A @127.0.0.1").split())
+
+
 class NodeFindings(NamedTuple):
     delegation: str
     ds: str
@@ -135,14 +151,14 @@ class SmallInternet:
     """``stack`` stops all machines. The operator types on ``ns1``, in the folder with the provider's export."""
 
     def __init__(self, folder: Path, stack: ExitStack) -> None:
-        self._network = GuideNetwork(folder, stack, PREFIX)
+        self.network = GuideNetwork(folder, stack, PREFIX)
         self._inbox = folder / "alerts"
-        self._registry = BindPrimary(self._network["ns4"], "zz")
+        self._registry = BindPrimary(self.network["ns4"], "zz")
         self._token = ""
-        self.provider = BindPrimary(self._network["ns5"], "shop.zz")
-        self.resolver = VisitorResolver(self._network["laptop"], self._registry.create_key())
+        self.provider = BindPrimary(self.network["ns5"], "shop.zz")
+        self.resolver = VisitorResolver(self.network["laptop"], self._registry.create_key())
         self.nodes: list[str] = []
-        self.ns1 = self._network["ns1"]
+        self.ns1 = self.network["ns1"]
         self.ns1.run("cd $SHARED", [])
 
     def tell_registrar(self, *records: str) -> None:
@@ -160,13 +176,13 @@ class SmallInternet:
     def _start_node(self, command: str) -> str:
         number = len(self.nodes) + 1
         self.nodes.append(f"{PREFIX}.{number}")
-        machine = self._network[f"ns{number}"]
+        machine = self.network[f"ns{number}"]
         _write_file(machine, "/etc/resolv.conf", f"nameserver {RESOLVER}")
         machine.prepare(f"python $SOURCE/tests/live/docs/guide_receiver.py {self._inbox}")
         return machine.prepare(command)
 
     def break_web_server(self, address: str) -> None:
-        self._network["web"].prepare(f"touch {address}.down")
+        self.network["web"].prepare(f"touch {address}.down")
 
     def ask_node(self, node: str, name: str) -> set[str]:
         """Return the addresses that a node gives for a name."""
@@ -182,13 +198,15 @@ class SmallInternet:
         return NodeFindings(delegation["state"], delegation["ds"], texts)
 
     def read_alerts(self) -> set[str]:
+        return set(self.list_alerts())
+
+    def list_alerts(self) -> list[str]:
         """Return the event and the subject of all that the webhook has received, except the good news of a DS."""
         alerts = [alert for alert in read_inbox(self._inbox) if alert["event"] != "dnssec.ds_seen"]
-        return {f"{alert['event']} {alert['subject']}" for alert in alerts}
+        return [f"{alert['event']} {alert['subject']}" for alert in alerts]
 
     def _read_zone(self, node: str) -> Any:
-        (zone,) = self._get(node, "zones")["items"]
-        return zone
+        return next(row for row in self._get(node, "zones")["items"] if row["zone"] == "shop.zz")
 
     def _get(self, node: str, path: str) -> Any:
         """Use curl, because starting ``qdns`` for each node at each step would take most of the time."""

@@ -13,7 +13,18 @@ from unittest.mock import ANY
 
 import pytest
 
-from tests.live.docs.small_internet import NS1, NS2, NS3, OLD_SERVER, PROGRAMS, NodeFindings, SmallInternet
+from tests.live.docs.small_internet import (
+    NS1,
+    NS2,
+    NS3,
+    OLD_SERVER,
+    PROGRAMS,
+    RESOLVER,
+    BindPrimary,
+    BindResolver,
+    NodeFindings,
+    SmallInternet,
+)
 from tests.support.wait import wait_until
 
 pytestmark = [
@@ -165,6 +176,86 @@ def test_old_server_is_called_ns1_too(internet: SmallInternet) -> None:
     internet.provider.publish("@ NS ns1", f"ns1 A {NS1}", *RECORDS)
 
     check_failover(internet, "insecure")
+
+
+def test_second_domain_waits_for_the_first(internet: SmallInternet) -> None:
+    """club.co.zz has another registry, which has no glue for ns1.shop.zz. A minute stands for the two days."""
+    second_registry = BindPrimary(internet.network["ns2"], "co.zz")
+    second_provider = BindPrimary(internet.network["ns3"], "club.co.zz")
+    visitors = BindResolver(internet.network["ns6"])
+    to_second_registry = ("co NS nic2", f"nic2 A {NS2}", f"ns2.provider A {NS3}")
+    second_registry.publish("@ NS nic2.zz.", "club 1 NS ns2.provider.zz.")
+    second_provider.publish("@ 1 NS ns2.provider.zz.", f"* 1 A {WEB1}")
+    internet.provider.publish("@ 60 NS ns.provider.zz.", *RECORDS)
+    internet.tell_registrar("shop 60 NS ns.provider", *to_second_registry)
+
+    internet.start_cluster(1)
+    internet.ns1.prepare("qdns zone create shop.zz")
+    internet.ns1.prepare("qdns import shop.zz.zone --yes --ns ns1.shop.zz")
+    internet.ns1.prepare("qdns import club.co.zz.zone --yes --ns ns1.shop.zz")
+    internet.ns1.prepare(f"qdns record set new.club.co.zz A {BLOG} --ttl 1")
+    assert visitors.look_up("mail.shop.zz") == {MAIL}
+
+    # Switch the first domain. The resolver still asks its provider, so the second one must wait.
+    internet.tell_registrar(*TO_ONE_NODE, *to_second_registry)
+    assert visitors.look_up("ns1.shop.zz") == set()
+    check_node(internet, NS1, "delegated", "none")
+    _, report = internet.ns1.run("qdns doctor", [])
+    assert "wait until shop.zz has been delegated to this cluster for two days" in report
+    assert visitors.look_up("new.club.co.zz") == {WEB1}
+    wait_until(
+        lambda: visitors.look_up("ns1.shop.zz") == {NS1}, "the old delegation has expired", timeout_s=180
+    )
+
+    # Switch the second domain. Every visit must get the answer of the provider or that of the cluster.
+    def has_moved() -> bool:
+        addresses = visitors.look_up("new.club.co.zz")
+        assert addresses in ({WEB1}, {BLOG})
+        return addresses == {BLOG}
+
+    second_registry.publish("@ NS nic2.zz.", "club NS ns1.shop.zz.")
+    wait_until(has_moved, "visitors get the answers of the cluster")
+    check_node(internet, NS1, "delegated", "none")
+    _, report = internet.ns1.run("qdns doctor", [])
+    assert "two days" not in report
+    assert internet.read_alerts() == set()
+
+
+def test_firewall_alerts_once_although_its_witness_restarts(internet: SmallInternet) -> None:
+    """Only ns2 is made to check the domain. The others would do so after ten minutes."""
+    rule = f"add rule ip wall input ip saddr {RESOLVER} th dport 53 drop"
+    wall = f"nft 'add table ip wall; add chain ip wall input {{ type filter hook input priority 0; }}; {rule}'"
+    machines = [internet.network[name] for name in ("ns1", "ns2", "ns3")]
+
+    def list_alerts() -> list[str]:
+        return [alert for alert in internet.list_alerts() if "not_resolving" in alert]
+
+    internet.tell_registrar(*TO_THREE_NODES)
+    internet.start_cluster(3)
+    internet.ns1.prepare("qdns zone create shop.zz")
+    for node in internet.nodes:
+        check_node(internet, node, "delegated", "none")
+
+    for machine in machines:
+        machine.prepare(wall)
+    wait_until(lambda: internet.check_delegation(NS2).delegation == "lame", "ns2 finds it", timeout_s=180)
+    wait_until(list_alerts, "the webhook has the alert", timeout_s=120)
+    _, shown = machines[2].run("qdns node show ns2", [])
+    assert "cannot resolve shop.zz" in shown
+
+    machines[1].prepare("qdns cluster down")
+    wait_until(lambda: "node.down ns2" in internet.list_alerts(), "the others miss ns2", timeout_s=120)
+    machines[1].run("qdns cluster up --detach", [])
+    wait_until(lambda: "node.up ns2" in internet.list_alerts(), "ns2 is back", timeout_s=120)
+    assert list_alerts() == ["problem.started not_resolving shop.zz"]
+
+    for machine in machines:
+        machine.prepare("nft delete table ip wall")
+    internet.resolver.expire_cache()
+    for node in internet.nodes:
+        internet.check_delegation(node)
+    wait_until(lambda: len(list_alerts()) > 1, "the webhook has the end", timeout_s=180)
+    assert list_alerts() == ["problem.started not_resolving shop.zz", "problem.ended not_resolving shop.zz"]
 
 
 def follow_tutorial(internet: SmallInternet, nodes: int) -> None:

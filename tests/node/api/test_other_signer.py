@@ -42,12 +42,12 @@ def alarm(internet: Internet) -> str:
     return "".join(row["text"] for row in rows if row["code"] == "ds_mismatch")
 
 
-def advice_of_doctor(api: Api) -> str:
+def advice_of_doctor(api: Api, zone: str = "first.com") -> str:
     session = Mock()
     session.client.read_items.return_value = msgspec.convert(
         api.get("/v1/zones").json()["items"], list[ListedZone]
     )
-    (result,) = (row for row in doctor._check_delegations(session) if row.subject == "delegation of first.com")
+    (result,) = (row for row in doctor._check_delegations(session) if row.subject == f"delegation of {zone}")
     return result.hint
 
 
@@ -169,3 +169,13 @@ def test_ds_of_a_former_key_is_to_be_deleted_during_unsigning(api: Api, internet
     assert "Delete its DS" in api.get("/zones/first.com/dnssec").text
     (problem,) = (row for row in api.get("/v1/status").json()["problems"] if row["code"] == "ds_missing")
     assert problem["next"] == ["qdns", "dnssec", "status", "first.com"]
+
+
+def test_doctor_says_to_wait_for_the_first_domain_before_the_switch(api: Api, internet: Internet) -> None:
+    api.put("/v1/zones/second.com", json={}).raise_for_status()
+    internet.glue = {"ns.provider.com.": OTHER}
+    internet.ds = []
+    internet.check()
+    waiting, _, switching = advice_of_doctor(api, "second.com").partition("; then ")
+    assert "wait until first.com has been delegated" in waiting
+    assert switching.startswith("set the name servers")

@@ -11,7 +11,14 @@ import pytest
 from structlog.testing import capture_logs
 
 from node.notify.alarms import Alarms, ClusterView
-from node.notify.problems import AFTERMATH_ROUNDS, START_ROUNDS, SUBJECTS_MAX, ProblemTracker, SeenProblem
+from node.notify.problems import (
+    AFTERMATH_ROUNDS,
+    REBOOT_ROUNDS,
+    START_ROUNDS,
+    SUBJECTS_MAX,
+    ProblemTracker,
+    SeenProblem,
+)
 from node.notify.settings import Chat, NotifierSettings, Receiver, Subscription, Webhook
 from node.state.model.command_types import ReportNode, ReportProblem
 from node.state.notification import Notification, NotificationError
@@ -22,6 +29,9 @@ SLOW = SeenProblem("answers_slow", "ns2", "warning", "ns2 is slow")
 NO_QUORUM = SeenProblem("no_quorum", "", "critical", "no quorum")
 HALTED = SeenProblem("node_halted", "ns2", "warning", "ns2 has halted")
 UNSAVED = SeenProblem("statistics_unsaved", "ns2", "warning", "ns2: cannot save the query statistics")
+NOT_RESOLVING = SeenProblem(
+    "not_resolving", "domains", "warning", "ns1: its resolver cannot resolve example.org"
+)
 LONG = 30
 """Rounds in which every node has had its turn."""
 
@@ -393,6 +403,23 @@ def test_hidden_problem_has_not_ended() -> None:
     nodes.run(LONG, UNSAVED, SLOW)
     assert nodes.run(LONG, HALTED, UNSAVED) == [("ns1", "problem.started", "node_halted ns2")]
     assert [event for _, event, _ in nodes.run(LONG)] == ["problem.ended"] * 3
+
+
+def test_word_of_one_resolver_outlasts_a_reboot_of_its_node() -> None:
+    nodes = Nodes()
+    nodes.run(LONG, NOT_RESOLVING)
+    del nodes.running["ns1"]
+    nodes.run(LONG, down("ns1"))
+    nodes.start("ns1")
+    nodes.run(LONG, NOT_RESOLVING)
+    assert [body["phase"] for body in nodes.received if "resolving" in body["subject"]] == ["problem"]
+
+
+def test_word_of_a_resolver_ends_if_its_node_stays_away() -> None:
+    nodes = Nodes()
+    nodes.run(LONG, NOT_RESOLVING)
+    del nodes.running["ns1"]
+    assert ("ns2", "problem.ended", "not_resolving domains") in nodes.run(REBOOT_ROUNDS + LONG, down("ns1"))
 
 
 def test_old_answers_of_a_halted_node_are_sent_only_if_they_last() -> None:

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from node.api_types.records import RRsetRow
+from node.cli.commands import doctor
 from node.cli.commands.record import COLUMNS, ListedRecord
 from node.cli.decoding import decode
 from node.cli.output import table_lines
@@ -12,10 +13,12 @@ from node.cli.terminal import Terminal
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
 from tests.support.api.fake_cluster import ZONE, FakeCluster
-from tests.support.cli.results import RunCommands
+from tests.support.cli.results import Qdns, RunCommands
 from tests.support.state.machine import rrset
 
 SINCE = "--since 2000-01-01T00:00:00Z"
+FINDING = "the DS record in the parent zone matches no key-signing key of the zone, so resolvers refuse it"
+ADVICE = "delete the DS record at your registrar, and wait until it has expired from the caches of resolvers"
 
 
 def write_records(cluster: FakeCluster, count: int) -> list[int]:
@@ -82,3 +85,27 @@ def test_subzone_needs_no_registrar(run_commands: RunCommands, cluster: FakeClus
     assert "no registrar: your zone example.org delegates it" in delegated.out
     assert "add NS records for it to your zone example.org" in below.out
     assert "at your registrar" in other.out
+
+
+@pytest.fixture(name="narrow_terminal")
+def _narrow_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.cli.terminal.detect", lambda *_, **__: Terminal(is_terminal=True, width=80))
+
+
+@pytest.mark.usefixtures("narrow_terminal")
+@pytest.mark.parametrize(("verdict", "hint"), [("warning", ADVICE), ("ok", ADVICE), ("warning", "")])
+def test_terminal_shows_the_advice_of_doctor(
+    qdns: Qdns, monkeypatch: pytest.MonkeyPatch, verdict: doctor.Verdict, hint: str
+) -> None:
+    monkeypatch.setattr(doctor, "run_checks", lambda _: [doctor.CheckResult("zone", verdict, FINDING, hint)])
+    output = qdns("doctor").out
+    words = " ".join(output.split())
+    assert f"zone: {FINDING}" in words
+    assert (f"next: {ADVICE}" in words) == bool(hint)
+    assert max(map(len, output.splitlines())) <= 80
+
+
+@pytest.mark.usefixtures("narrow_terminal")
+def test_csv_of_doctor_keeps_its_last_column_on_a_terminal(qdns: Qdns, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(doctor, "run_checks", lambda _: [doctor.CheckResult("zone", "warning", "text", "hint")])
+    assert qdns("doctor", "-o", "csv").out.splitlines()[1:] == ["zone,warning,text,hint"]

@@ -1,7 +1,8 @@
 """Tables, JSON, CSV and lines of text.
 
 In a pipe, columns are never cut and have no colour. On a terminal that is too narrow, flexible columns are cut first,
-then columns are dropped from the right. Lines of text are wrapped.
+then columns are dropped from the right. Advice and warnings that this hides follow the table as footnotes. Lines of
+text are wrapped.
 """
 
 import io
@@ -9,8 +10,9 @@ import json
 import os
 import re
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import chain, product, repeat
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 import click
@@ -45,6 +47,8 @@ class Column(Generic[RowT]):
     """Value for CSV instead of symbols or ages."""
     flexible: bool = False
     """Cut on a narrow terminal before other columns are dropped."""
+    footnote: Callable[[RowT], str | None] = lambda _row: None
+    """The advice or warning in a cell, if it has any. It follows the table if the cell is cut or dropped."""
 
     def text(self, row: Any) -> object:
         """Return the content of a cell."""
@@ -63,6 +67,11 @@ def field_column(
 ) -> Column[T]:
     """Return a column that shows a value as ``or_dash`` does."""
     return Column(title, lambda row: or_dash(value(row)), right=right, wide=wide, flexible=flexible)
+
+
+def message_column(title: str, message: Callable[[T], str | None], *, wide: bool = False) -> Column[T]:
+    """Return a flexible column of errors or warnings, which a narrow terminal shows in full below the table."""
+    return Column(title, lambda row: or_dash(message(row)), wide=wide, flexible=True, footnote=message)
 
 
 def age_column(title: str, time: Callable[[T], str | None]) -> Column[T]:
@@ -84,7 +93,19 @@ def table_lines(
     widths = [max(columns_of(cell) for cell in cells) for cells in zip(titles, *texts, strict=True)]
     widths = _fitted(widths, columns, terminal.width)
     head = [terminal.head(_line(titles, widths, columns, Terminal()))] if headers else []
-    return head + [_line(cells, widths, columns, terminal) for cells in texts]
+    body = [_line(cells, widths, columns, terminal) for cells in texts]
+    footnotes = list(_iter_footnote_lines(rows, columns, widths, terminal))
+    return [*head, *body, "", *footnotes] if footnotes else head + body
+
+
+def _iter_footnote_lines(
+    rows: Sequence[T], columns: Sequence[Column[T]], widths: Sequence[int], terminal: Terminal
+) -> Iterator[str]:
+    """Yield the footnotes of the cells that do not fit, each after the first cell of its row."""
+    for row, (column, width) in product(rows, zip(columns, chain(widths, repeat(0)), strict=False)):
+        footnote = column.footnote(row)
+        if footnote and columns_of(printable(str(column.text(row)))) > width:
+            yield from terminal.lines(f"{columns[0].text(row)}: {footnote}")
 
 
 def _fitted(widths: list[int], columns: Sequence[Column[Any]], limit: int | None) -> list[int]:

@@ -32,6 +32,11 @@ def _tags(row: SignedZone) -> str:
     return " ".join(str(key.tag) for key in row.keys)
 
 
+def _advice(row: SignedZone) -> str:
+    """Return the state of a zone unless it is signed and has its DS, when there is nothing to do or to wait for."""
+    return "" if row.step == "signed" and row.ds_seen else row.text
+
+
 COLUMNS: Sequence[Column[SignedZone]] = (
     field_column("ZONE", lambda row: row.zone),
     Column("KEYS", _tags),
@@ -47,7 +52,7 @@ COLUMNS: Sequence[Column[SignedZone]] = (
         lambda row: until(row.signatures_end_at) if row.signatures_end_at else "-",
         raw=lambda row: row.signatures_end_at,
     ),
-    field_column("STATE", lambda row: row.text, flexible=True),
+    Column("STATE", lambda row: row.text, flexible=True, footnote=_advice),
 )
 
 POLL_S = 0.3

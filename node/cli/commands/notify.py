@@ -18,7 +18,16 @@ from node.cli.options import (
     complete_receivers,
     read_secret,
 )
-from node.cli.output import Column, Json, age_column, field_column, report, state_column, write_stderr
+from node.cli.output import (
+    Column,
+    Json,
+    age_column,
+    field_column,
+    message_column,
+    report,
+    state_column,
+    write_stderr,
+)
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.cli.writes import write_options
@@ -46,7 +55,7 @@ COLUMNS: Sequence[Column[NotifyStatus]] = (
     field_column("FAILURES", lambda row: row.failures, right=True),
     field_column("ABANDONED", lambda row: row.abandoned, right=True, wide=True),
     field_column("NODE", lambda row: row.node, wide=True),
-    field_column("DETAIL", lambda row: row.detail, flexible=True),
+    message_column("DETAIL", lambda row: row.detail),
 )
 
 

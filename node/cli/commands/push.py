@@ -15,7 +15,16 @@ from node.cli.options import (
     complete_targets,
     read_secret,
 )
-from node.cli.output import Column, Printer, age_column, field_column, report, state_column, write_stderr
+from node.cli.output import (
+    Column,
+    Printer,
+    age_column,
+    field_column,
+    message_column,
+    report,
+    state_column,
+    write_stderr,
+)
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options, require_changes
 from node.cli.status_view import PUSH_STATES
@@ -31,7 +40,7 @@ COLUMNS: Sequence[Column[TargetRow]] = (
     field_column("ZONES", lambda row: row.zones),
     state_column(PUSH_STATES, lambda row: row.state),
     age_column("LAST PUSH", lambda row: row.done_at),
-    field_column("DETAIL", lambda row: row.detail, flexible=True),
+    message_column("DETAIL", lambda row: row.detail),
     field_column("APPLIED", lambda row: row.applied_index, right=True, wide=True),
     field_column("DESIRED", lambda row: row.desired_index, right=True, wide=True),
 )
@@ -41,13 +50,13 @@ ATTEMPT_COLUMNS: Sequence[Column[Attempt]] = (
     Column("RESULT", lambda row: "▲ ok" if row.ok else "▼ failed"),
     field_column("INDEX", lambda row: row.index, right=True, wide=True),
     Column("WHEN", lambda row: ago(row.at)),
-    field_column("DETAIL", lambda row: row.detail, flexible=True),
+    message_column("DETAIL", lambda row: row.detail),
 )
 
 FAILURE_COLUMNS: Sequence[Column[PushFailure]] = (
     field_column("NAME", lambda row: row.name),
     Column("TYPE", lambda row: row.type or "whole zone"),
-    field_column("REASON", lambda row: row.detail, flexible=True),
+    message_column("REASON", lambda row: row.detail),
 )
 
 
@@ -167,7 +176,7 @@ DIFF_COLUMNS: Sequence[Column[PushChange]] = (
     field_column("NAME", lambda row: row.name),
     field_column("TYPE", lambda row: row.type),
     Column("CURRENT", lambda row: _records(row.before), flexible=True),
-    Column("DESIRED", _desired, flexible=True),
+    Column("DESIRED", _desired, flexible=True, footnote=lambda row: row.problem),
 )
 
 

@@ -177,7 +177,12 @@ COLUMNS = (
     Column("NODE", "node"),
     Column("RCODE", "rcode"),
     Column("SERIAL", lambda row: "-" if row["serial"] is None else row["serial"], right=True),
-    Column("ANSWER", lambda row: row["error"] or " ".join(_data(row)) or "-", flexible=True),
+    Column(
+        "ANSWER",
+        lambda row: row["error"] or " ".join(_data(row)) or "-",
+        flexible=True,
+        footnote=lambda row: row["error"],
+    ),
     Column("TIME", lambda row: "" if row["time_ms"] is None else f"{row['time_ms']} ms", right=True),
     Column("SERVER", "server", wide=True),
 )

@@ -20,7 +20,7 @@ from node.cli.options import (
     complete_tsig_keys,
     read_secret,
 )
-from node.cli.output import Column, Json, field_column, write_stderr
+from node.cli.output import Column, Json, field_column, message_column, write_stderr
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.cli.writes import write_options
@@ -38,7 +38,7 @@ COLUMNS: Sequence[Column[TsigKeyStatus]] = (
     field_column("ALGORITHM", lambda row: row.algorithm),
     field_column("SOURCE", lambda row: row.source),
     Column("PERMISSIONS", _rights, flexible=True),
-    field_column("PROBLEM", lambda row: row.problem, flexible=True),
+    message_column("PROBLEM", lambda row: row.problem),
 )
 
 

@@ -12,6 +12,7 @@ from node.cli.output import table_lines
 from node.cli.terminal import Terminal
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
+from tests.support.api.dnssec import sign
 from tests.support.api.fake_cluster import ZONE, FakeCluster
 from tests.support.cli.results import Qdns, RunCommands
 from tests.support.state.machine import rrset
@@ -109,3 +110,16 @@ def test_terminal_shows_the_advice_of_doctor(
 def test_csv_of_doctor_keeps_its_last_column_on_a_terminal(qdns: Qdns, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(doctor, "run_checks", lambda _: [doctor.CheckResult("zone", "warning", "text", "hint")])
     assert qdns("doctor", "-o", "csv").out.splitlines()[1:] == ["zone,warning,text,hint"]
+
+
+@pytest.mark.usefixtures("narrow_terminal")
+def test_terminal_shows_the_state_of_a_signed_zone(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    sign(cluster)
+    table, document = run_commands("dnssec status", "dnssec status -o json")
+    assert f"example.org: {json.loads(document.out)[0]['text']}" in " ".join(table.out.split())
+
+
+@pytest.mark.usefixtures("narrow_terminal")
+def test_terminal_shows_the_reason_for_the_state_of_a_delegation(run_commands: RunCommands) -> None:
+    table, document = run_commands("zone list -o wide", "zone list -o json")
+    assert json.loads(document.out)[0]["delegation"]["detail"] in " ".join(table.out.split())

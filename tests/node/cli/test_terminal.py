@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from node.cli.output import Column, table_lines
+from node.cli.output import Column, message_column, table_lines
 from node.cli.terminal import Terminal, columns_of, detect, printable
 from tests.node.cli.fake import Serve
 
@@ -109,6 +109,21 @@ def test_table_width(width: int | None, expected: list[str]) -> None:
     lines = table_lines(ROWS, COLUMNS, Terminal(width=width))
     assert lines == expected
     assert width is None or all(columns_of(line) <= width for line in lines)
+
+
+@pytest.mark.parametrize(
+    ("width", "expected"),
+    [
+        (None, []),
+        (29, []),
+        (28, ["", "first: wait for two more", "  days"]),
+        (12, ["", "first: wait", "  for two", "  more days"]),
+    ],
+)
+def test_message_that_does_not_fit_follows_the_table(width: int | None, expected: list[str]) -> None:
+    rows = [("first", "wait for two more days"), ("other", "")]
+    columns = (COLUMNS[0], message_column("DETAIL", lambda row: row[1]))
+    assert table_lines(rows, columns, Terminal(width=width))[3:] == expected
 
 
 def test_status_on_terminal(serve: Serve) -> None:

@@ -1,18 +1,28 @@
 """Commands that add or remove a node say what that means for the name servers of the zones."""
 
 import asyncio
+from unittest.mock import Mock
 
 import httpx
+import pytest
 
 from node.api.server import ApiServer
+from node.api_types.node_status import NodeStatus
+from node.api_types.records import SearchMatch
 from node.api_types.status import ClusterStatus
 from node.cli.client import Client
+from node.cli.commands import node_move
 from node.cli.lone_name_servers import describe_lone_name_servers
+from node.cli.output import Printer
+from node.cli.session import Settings
+from node.cli.terminal import Terminal
 from raft.proposal import Committed
 from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.server import serve
 from tests.support.api_context import returning
 from tests.support.cli.results import RunCommands
+
+PUBLIC = "11.0.0.1"
 
 
 def create_zones(run_commands: RunCommands) -> None:
@@ -58,3 +68,27 @@ def test_delete_names_the_zones_that_list_the_node(run_commands: RunCommands, cl
 
     api = Api(cluster, cluster__change_nodes=returning(Committed(77, None)))
     assert "of 1 zone (both.example)" in api.call("DELETE", "/v1/nodes/ns2").headers["Qdns-Warning"]
+
+
+def finish_move(monkeypatch: pytest.MonkeyPatch, address: str) -> tuple[Mock, str]:
+    """Finish the move of a name server from a public address; return the API client and the output."""
+    record = SearchMatch("record", "example.org", "ns1.example.org", "A", 300, PUBLIC, "")
+    monkeypatch.setattr(node_move, "_find_records", lambda *_: [record])
+    lines: list[str] = []
+    session = Mock(settings=Settings(), out=Printer(Terminal(), write=lines.append))
+    node = Mock(NodeStatus, raft=f"{PUBLIC}:7300", api=f"https://{address}:7380")
+    node.name = "ns1"
+    node_move._finish(session, node_move.Move(node, address))
+    return session.client, " ".join(lines)
+
+
+@pytest.mark.parametrize(("address", "is_public"), [("11.0.0.2", True), ("10.0.0.1", False)])
+def test_move_gives_resolvers_only_a_public_address(
+    monkeypatch: pytest.MonkeyPatch, address: str, is_public: bool
+) -> None:
+    client, output = finish_move(monkeypatch, address)
+    assert client.write.called == is_public
+    assert client.write_once.call_args.args[2]["raft"] == f"{address}:7300"
+    assert ("change the glue records" in output) == is_public
+    assert ("qdns record replace" in output) == is_public
+    assert (f"Remove {PUBLIC} from firewalls" in output) == is_public

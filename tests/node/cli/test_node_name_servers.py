@@ -92,3 +92,8 @@ def test_move_gives_resolvers_only_a_public_address(
     assert ("change the glue records" in output) == is_public
     assert ("qdns record replace" in output) == is_public
     assert (f"Remove {PUBLIC} from firewalls" in output) == is_public
+
+
+def test_repeated_move_mentions_the_glue(run_commands: RunCommands) -> None:
+    (result,) = run_commands("node move ns1 127.0.0.1")
+    assert "glue record at the registrar" in result.out

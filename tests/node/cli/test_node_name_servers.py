@@ -97,3 +97,13 @@ def test_move_gives_resolvers_only_a_public_address(
 def test_repeated_move_mentions_the_glue(run_commands: RunCommands) -> None:
     (result,) = run_commands("node move ns1 127.0.0.1")
     assert "glue record at the registrar" in result.out
+
+
+def test_move_says_to_wait_before_the_next_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    _, output = finish_move(monkeypatch, "11.0.0.2")
+    assert "two more days. Move no other name server" in output
+
+
+def test_move_says_to_keep_the_address_of_the_only_name_server(run_commands: RunCommands) -> None:
+    (result,) = run_commands("node move ns1 127.0.0.9")
+    assert "keep DNS answering" in result.out.partition("Stop ns1")[0]

@@ -14,7 +14,7 @@ from node.cli.client import Client
 from node.cli.commands import node_move
 from node.cli.lone_name_servers import describe_lone_name_servers
 from node.cli.output import Printer
-from node.cli.session import Settings
+from node.cli.session import Session, Settings
 from node.cli.terminal import Terminal
 from raft.proposal import Committed
 from tests.support.api.fake_cluster import Api, FakeCluster
@@ -107,3 +107,17 @@ def test_move_says_to_wait_before_the_next_one(monkeypatch: pytest.MonkeyPatch) 
 def test_move_says_to_keep_the_address_of_the_only_name_server(run_commands: RunCommands) -> None:
     (result,) = run_commands("node move ns1 127.0.0.9")
     assert "keep DNS answering" in result.out.partition("Stop ns1")[0]
+
+
+def test_delete_warns_once_and_before_its_question(
+    run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    create_zones(run_commands)
+    monkeypatch.setattr("node.api.v1.nodes.change_nodes", returning(77))
+    monkeypatch.setattr(Session, "confirm", lambda session, *_: session.print_error("QUESTION"))
+    (result,) = run_commands("node delete ns1")
+    before, after = result.err.split("QUESTION")
+    assert result.code == 0
+    assert "ns1 is a name server" in before
+    assert "two days before" in before
+    assert "name server" not in after

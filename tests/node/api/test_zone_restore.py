@@ -571,3 +571,17 @@ def test_cname_that_a_later_subzone_replaces_gets_a_warning(api: Api) -> None:
     saved = back_up(api)
     put_subzone(api, "ns.example.net")
     assert "the CNAME of lab.example.org is left out" in restore_warnings(api, saved)
+
+
+def test_deletion_is_advised_only_if_the_backup_has_the_present_key(api: Api) -> None:
+    unsigned = back_up(api)
+    assert "delete the zone" in restore(api, unsigned, 409)["hint"]
+
+    sign(api.cluster)
+    signed = back_up(api)
+    assert "delete" not in restore(api, unsigned, 409)["hint"]
+    assert "delete the zone" in restore(api, signed, 409)["hint"]
+
+    do(api, UnsignZone(ZONE, now_s=NOW_MS // 1000, force=True))
+    sign(api.cluster)
+    assert "lacks its present DNSSEC key" in restore(api, signed, 409)["hint"]

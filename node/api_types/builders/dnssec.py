@@ -146,7 +146,7 @@ def describe_step(signing: ZoneSigning) -> str:
         case "signed":
             return "signed, and the parent zone has the DS"
         case "withdraw-ds" if not signing.next_s:
-            return "remove the DS from the parent zone; the signatures stay until then"
+            return "remove the DS from the parent zone; the nodes wait until it has expired before they stop signing"
         case "withdraw-ds":
             return "waiting for the DS and the key to expire from caches; then the signatures are removed"
         case "unsign":

@@ -256,7 +256,9 @@ def unsign_zone(session: Session, zone: str, force: bool) -> None:
     Remove the DS at the registrar. The signatures are removed once it and the key have expired from caches.
     """
     if force:
-        write_stderr("warning: validation fails as long as the parent zone has a DS")
+        write_stderr(
+            "warning: validation fails as long as the parent zone has a DS, and until that has expired from caches"
+        )
     session.confirm("stop signing", zone)
     reply = session.client.write("DELETE", _path(zone) + ("?force=true" if force else ""))
     if force:

@@ -340,7 +340,7 @@ _SIGNING_STEPS = {
     "replace-ds": "the DS in the parent zone must be replaced",
     "resign": "the new key signs the zone",
     "retire": "the old key is no longer used",
-    "withdraw-ds": "the DS must be removed from the parent zone",
+    "withdraw-ds": "the DS must be removed from the parent zone; the signatures stay until it has expired from caches",
     "unsign": "the signatures are being removed",
 }
 

@@ -161,6 +161,7 @@ def test_signed_zone(api: Api) -> None:
     assert "the service www.example.org. changes its records" in tenant.text
     plain = put(api, TEXT, "dry_run=true", path=path).json()
     assert "warning: the zone is signed now and the file is not" in plain["findings"][0]
+    assert "wait two days" in plain["findings"][0]
 
 
 def test_leased_records_stay(api: Api) -> None:

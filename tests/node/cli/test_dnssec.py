@@ -119,3 +119,16 @@ def test_hints_about_the_ds_name_the_parent_zone(run_commands: RunCommands) -> N
     )
     assert "--zone example.org" in below.err
     assert run_commands(without_ns.err.partition("hint: qdns ")[2])[0].out.startswith("DS records deleted")
+
+
+def test_unsigning_says_that_the_ds_must_expire(run_commands: RunCommands) -> None:
+    _, _, status, events, forced = run_commands(
+        "dnssec sign example.org",
+        "dnssec unsign example.org --yes",
+        "dnssec status example.org",
+        "event list",
+        "dnssec unsign example.org --force --yes",
+    )
+    assert "the nodes wait until it has expired" in status.out
+    assert "the signatures stay until it has expired" in events.out
+    assert "until that has expired from caches" in forced.err

@@ -544,6 +544,7 @@ def test_a_zone_signed_elsewhere_moves_in_with_its_key() -> None:
     refused = cluster.do(SignZone(ZONE, NEW_KEY, TIME_S)).result
     assert isinstance(refused, Refused)
     assert "do not include this key" in refused.detail
+    assert "remove the DS, wait two days" in refused.hint
     assert isinstance(cluster.do(SignZone(ZONE, KEY, TIME_S)).result, Accepted)
     cluster.do(ChangeZone(ZONE, many(3)))
     assert findings(cluster.zone) == []

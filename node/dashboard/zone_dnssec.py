@@ -132,7 +132,7 @@ def _change_signing(context: ApiContext, request: Request, zone: str) -> Proposa
             button="Stop signing",
             handler=dnssec.delete_dnssec,
             body={},
-            no_undo="The key is deleted once the DS is gone.",
+            no_undo="The key is deleted once the DS is gone and has expired from caches.",
             message="DNSSEC is being turned off.",
         ),
     }

@@ -167,6 +167,8 @@ def test_ds_of_a_former_key_is_to_be_deleted_during_unsigning(api: Api, internet
 
     api.call("DELETE", "/v1/zones/first.com/dnssec").raise_for_status()
     assert "Delete its DS" in api.get("/zones/first.com/dnssec").text
+    assert "wait two days before you turn DNSSEC off" in api.get("/zones/first.com/dnssec").text
+    assert "while that provider keeps signing" in api.get("/zones/first.com/delegation").text
     (problem,) = (row for row in api.get("/v1/status").json()["problems"] if row["code"] == "ds_missing")
     assert problem["next"] == ["qdns", "dnssec", "status", "first.com"]
 

@@ -177,3 +177,18 @@ def test_dashboard_says_to_create_the_first_zone_empty(api: Api) -> None:
     api.cluster.state = replace(api.cluster.state, zones=empty.zones, services=empty.services)
     assert advice in api.get("/new-zone").text
     assert "Create it empty" in api.get("/").text
+
+
+@pytest.mark.parametrize("zone", ["first.com", "new.com"])
+@pytest.mark.parametrize(("type_", "address"), [("A", OTHER), ("AAAA", "2a00::1")])
+def test_address_beside_that_of_a_node_gets_one_warning(api: Api, zone: str, type_: str, address: str) -> None:
+    records = f"{OURS}ns1 A {ONE}\nns1 {type_} {address}"
+    assert f"ns1.{zone} gets {address} beside" in import_warnings(api, records, zone)
+    assert "beside" not in import_warnings(api, records, zone)
+
+
+@pytest.mark.parametrize(
+    "records", [f"ns1 A {ONE}\nns1 A {TWO}", f"@ NS ns3\nns3 A {OTHER}", f"www A {ONE}\nwww A {OTHER}"]
+)
+def test_other_new_addresses_get_no_warning(api: Api, records: str) -> None:
+    assert "beside" not in import_warnings(api, OURS + records)

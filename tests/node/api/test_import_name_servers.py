@@ -192,3 +192,9 @@ def test_address_beside_that_of_a_node_gets_one_warning(api: Api, zone: str, typ
 )
 def test_other_new_addresses_get_no_warning(api: Api, records: str) -> None:
     assert "beside" not in import_warnings(api, OURS + records)
+
+
+@pytest.mark.parametrize(("records", "status"), [("", 409), (f"ns1 A {ONE}", 200)])
+def test_move_to_the_default_name_servers_needs_the_old_address(api: Api, records: str, status: int) -> None:
+    put_file(api, f"@ NS ns1\nns1 A {ONE}", "own.com").raise_for_status()
+    assert put_file(api, f"@ NS ns1.first.com.\n{records}", "own.com").status_code == status

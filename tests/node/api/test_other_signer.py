@@ -137,7 +137,7 @@ def test_no_new_ds_is_advised_during_unsigning(api: Api, internet: Internet) -> 
     assert "Enter the DS record" in api.get("/zones/first.com/delegation").text
 
     api.call("DELETE", "/v1/zones/first.com/dnssec").raise_for_status()
-    assert alarm(internet).endswith("remove it at the registrar")
+    assert "remove it at the registrar; after you remove a DS, wait two days" in alarm(internet)
     page = api.get("/zones/first.com/delegation").text
     assert "Enter the DS record" not in page
     assert "Replace it" not in page

@@ -127,6 +127,11 @@ class RaftStatus:
         return frozenset(member.name for member in self.members if member.role == "replica")
 
     @property
+    def other_members(self) -> dict[str, PeerStatus]:
+        """The ``peers`` and the ``learners``, by name."""
+        return {peer.name: peer for peer in (*self.peers, *self.learners)}
+
+    @property
     def voting_peers(self) -> tuple[PeerStatus, ...]:
         """The other members that vote now or later: voters and learners, but no replicas."""
         replicas = self.replica_names

@@ -49,7 +49,7 @@ def _iter_internal_zone_warnings(context: ApiContext, events: list[Event]) -> It
 def _find_public_addresses(context: ApiContext) -> list[str]:
     """Return the public DNS addresses of all nodes, because each node serves every zone."""
     status = context.cluster.status()
-    peers = {peer.name: peer for peer in (*status.peers, *status.learners)}
+    peers = status.other_members
 
     hosts = {host_of(address) for address in context.dns.server.addresses}
     for addresses in find_dns_addresses(context, peers).values():

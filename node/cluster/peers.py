@@ -122,7 +122,7 @@ class PeerDirectory:
     def tokens(self) -> dict[str, str]:
         """Return the tokens for the APIs of the other nodes: their own, else the one from the shared secret."""
         status = self.cluster.status()
-        peers = {peer.name: peer for peer in (*status.peers, *status.learners)}
+        peers = status.other_members
         # Not "all but the replicas": one that was just removed is still a peer, but no member.
         voters = {*status.voters, *(member.name for member in status.members if member.role == "learner")}
         tokens = {}

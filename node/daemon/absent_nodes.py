@@ -43,7 +43,7 @@ async def check_absent_nodes(context: NodeContext, absent: dict[str, PeerStatus]
     """Send the notices, and report the nodes that still answer with old data."""
     status = context.cluster.status()
     state = context.cluster.state
-    peers = {peer.name: peer for peer in (*status.peers, *status.learners)}
+    peers = status.other_members
     addresses = find_dns_addresses(context, peers)
     nodes_by_host: dict[str, set[str]] = {}
     for member in state.all_members:

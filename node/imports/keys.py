@@ -11,7 +11,7 @@ from node.zone.dnssec.key_algorithms import BadKey
 from node.zone.dnssec.keys import KSK_FLAGS, Keyring, ZoneKey, key_tag
 from node.zone.dnssec.signer import SIGNING_TYPES, has_signed
 from node.zone.name import Name, format_name
-from node.zone.rrset import DNSKEY, NSEC3, RRSIG, SIGNING_STATE, SOA, RRset, make_rrset
+from node.zone.rrset import DNSKEY, NSEC3, RRSIG, SIGNING_STATE, SOA, RRset, make_rrset, rrsets_at
 from node.zone.zone import Zone
 
 
@@ -129,7 +129,7 @@ def without_signatures(
     """
     signing = state.signing[apex]
     zone = state.zones[apex]
-    at_apex = {rrset.type: rrset for rrset in rrsets if rrset.name == apex}
+    at_apex = rrsets_at(rrsets, apex)
     keys = at_apex.get(DNSKEY)
 
     warnings: list[str] = []

@@ -24,7 +24,7 @@ from node.zone.files.zone_file import (
 )
 from node.zone.files.zone_file_outline import iter_included_files, outline
 from node.zone.name import BadName, Name, format_name, from_text, is_wildcard, to_text
-from node.zone.rrset import DS, NS, RRSIG, SIGNING_STATE, SOA, RRset, type_from_text, type_to_text
+from node.zone.rrset import DS, NS, RRSIG, SIGNING_STATE, SOA, RRset, rrsets_at, type_from_text, type_to_text
 
 PROBLEMS_MAX = 100_000
 """After this number of invalid records, the rest of a zone is not read."""
@@ -267,7 +267,7 @@ def _describe_missing_soa(zone: SourceZone) -> str:
 def _adapt_apex(rrsets: list[RRset], apex: Name, nameservers: tuple[str, ...]) -> tuple[list[RRset], list[str]]:
     """Return the RRsets with the new name servers and without BIND's signing state, and notes."""
     notes = []
-    at_apex = {rrset.type: rrset for rrset in rrsets if rrset.name == apex}
+    at_apex = rrsets_at(rrsets, apex)
     if any(rrset.type == RRSIG for rrset in rrsets):
         # The signed NSEC record lists the signing state, so it must stay until the cluster signs the zone.
         notes.append(SIGNED)

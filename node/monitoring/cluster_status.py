@@ -282,7 +282,7 @@ def node_rows(
     """Return a row for each node; for an unreachable one it says why."""
     state = context.state()
     replica = context.cluster.status()
-    peers = {peer.name: peer for peer in (*replica.peers, *replica.learners)}
+    peers = replica.other_members
     # Indexes, digests and problems of another cluster say nothing about this one.
     foreign = PeerAnswer(error="it belongs to another cluster with the same name")
     answers = {**answers, **dict.fromkeys(replica.survey.other_clusters, foreign)}

@@ -23,7 +23,7 @@ from node.state.model.command import BatchCommand
 from node.state.model.command_types import ControlPush, Target
 from node.state.state import State
 from node.zone.name import Name, format_name
-from node.zone.rrset import RRset, rdata_to_text, type_to_text
+from node.zone.rrset import RRset, rdata_texts, type_to_text
 
 
 def _iter_statuses(context: ApiContext, state: State, names: Sequence[str]) -> Iterator[TargetStatus]:
@@ -85,7 +85,7 @@ async def read_diff(context: ApiContext, target: Target) -> PushDiff:
 
 
 def _show_other_addresses(zone: Name, rrset: RRset) -> OtherAddresses:
-    addresses = [rdata_to_text(rrset.type, rdata) for rdata in rrset.rdatas]
+    addresses = rdata_texts(rrset)
     return OtherAddresses(format_name(zone), format_name(rrset.name), type_to_text(rrset.type), addresses)
 
 
@@ -103,7 +103,7 @@ def _show_change(zone: Name, change: PushReplacement) -> PushChange:
 def _show_records(rrset: RRset | None) -> Records | None:
     if rrset is None:
         return None
-    return Records(rrset.ttl, [rdata_to_text(rrset.type, rdata) for rdata in rrset.rdatas])
+    return Records(rrset.ttl, rdata_texts(rrset))
 
 
 # --- actions --------------------------------------------------------------------------------------

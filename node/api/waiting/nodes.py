@@ -44,7 +44,7 @@ async def ask_nodes(context: ApiContext, state: State, zones: Collection[Name]) 
     answers = await context.peers.ask(path, status.replica_names - halted)
 
     status = context.cluster.status()  # connections may have changed during the requests
-    peers = {peer.name: peer for peer in (*status.peers, *status.learners)}
+    peers = status.other_members
     progress = ServerProgress()
     cut_off = []
     for name in sorted({*peers, *answers, *status.replica_names} - {context.node}):

@@ -12,7 +12,7 @@ from node.state.state import State
 from node.util.cancellation import raise_if_cancelled
 from node.zone.files import zone_file
 from node.zone.name import Name, to_text
-from node.zone.rrset import DEFAULT_TTL, NS, RRSIG, SOA, RRset
+from node.zone.rrset import DEFAULT_TTL, NS, RRSIG, SOA, RRset, rrsets_at
 from node.zone.zone import soa_with_serial
 
 _GENERATED_RECORDS_MAX = 100_000
@@ -41,7 +41,7 @@ def _put_zone(state: State, apex: Name, body: ZoneCreation, default_names: tuple
     if body.zone and body.rrsets:
         raise Problem("invalid", "You cannot give rrsets AND zone data as text")
     rrsets = _read_zone_text(apex, body.zone) if body.zone else read_rrsets(state, apex, body.rrsets or [])
-    at_apex = {rrset.type: rrset for rrset in rrsets if rrset.name == apex}
+    at_apex = rrsets_at(rrsets, apex)
     servers = tuple(map(read_absolute_name, body.nameservers or []))
     if NS in at_apex:
         if servers:

@@ -20,7 +20,6 @@ from node.zone.rrset import (
     lowercase_names,
     make_rrset,
     rdata_from_text,
-    rdata_to_text,
     type_from_text,
     type_to_text,
 )
@@ -192,8 +191,3 @@ def host_text(name: Name) -> str:
 def node_text(name: Name, zone: Name, apex: str = "@") -> str:
     """Return a name relative to its zone; ``apex`` is the API's name for the zone itself."""
     return apex if name == zone else relative_text(name, zone)
-
-
-def rdata_texts(rrset: RRset) -> list[str]:
-    """Return the rdatas in zone file syntax with absolute names."""
-    return [rdata_to_text(rrset.type, rdata) for rdata in rrset.rdatas]

@@ -7,10 +7,10 @@ from urllib.parse import parse_qsl, urlsplit
 
 from node.push.delivery import PushReplacement
 from node.push.desired_rrsets import Key
-from node.push.providers.base import Provider, ProviderRow, node_text, rdata_texts, zone_text
+from node.push.providers.base import Provider, ProviderRow, node_text, zone_text
 from node.push.providers.http_client import Reply
 from node.zone.name import Name
-from node.zone.rrset import type_to_text
+from node.zone.rrset import rdata_texts, type_to_text
 
 _NEXT = re.compile(r'<([^>]+)>;\s*rel="next"')
 

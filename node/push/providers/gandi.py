@@ -6,9 +6,9 @@ from urllib.parse import quote
 
 from node.push.delivery import PushReplacement
 from node.push.desired_rrsets import Key
-from node.push.providers.base import Provider, ProviderRow, node_text, rdata_texts, zone_text
+from node.push.providers.base import Provider, ProviderRow, node_text, zone_text
 from node.zone.name import Name
-from node.zone.rrset import type_to_text
+from node.zone.rrset import rdata_texts, type_to_text
 
 _PAGE_ROWS = 100
 

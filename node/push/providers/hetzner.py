@@ -8,10 +8,10 @@ from urllib.parse import quote
 from node.push.delivery import TTL_OPEN, PushReplacement
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
-from node.push.providers.base import Provider, ProviderRow, node_text, rdata_texts, zone_text
+from node.push.providers.base import Provider, ProviderRow, node_text, zone_text
 from node.push.providers.http_client import Reply, error_message
 from node.zone.name import Name
-from node.zone.rrset import type_to_text
+from node.zone.rrset import rdata_texts, type_to_text
 
 ACTION_POLLS_MAX = 20
 ACTION_POLL_S = 0.5

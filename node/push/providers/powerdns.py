@@ -8,9 +8,9 @@ from typing import Any
 from node.push.delivery import PushReplacement
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
-from node.push.providers.base import Provider, ProviderRow, rdata_texts
+from node.push.providers.base import Provider, ProviderRow
 from node.zone.name import Name, to_text
-from node.zone.rrset import SOA, RRset, type_to_text
+from node.zone.rrset import SOA, RRset, rdata_texts, type_to_text
 from node.zone.serial import add
 from node.zone.zone import serial_of, soa_with_serial
 

@@ -19,10 +19,10 @@ from requests.auth import AuthBase
 from node.push.delivery import PushReplacement
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
-from node.push.providers.base import Provider, ProviderRow, rdata_texts
+from node.push.providers.base import Provider, ProviderRow
 from node.push.providers.http_client import Reply
 from node.zone.name import Name, from_text, to_text
-from node.zone.rrset import RRset, type_to_text
+from node.zone.rrset import RRset, rdata_texts, type_to_text
 
 BATCH_RECORDS_MAX = 400
 """A request may name 1,000 records; each replacement names those before and those after."""

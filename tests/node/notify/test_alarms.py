@@ -415,6 +415,15 @@ def test_word_of_one_resolver_outlasts_a_reboot_of_its_node() -> None:
     assert [body["phase"] for body in nodes.received if "resolving" in body["subject"]] == ["problem"]
 
 
+def test_word_of_a_resolver_is_not_repeated_after_a_power_cut(tmp_path: Path) -> None:
+    nodes = Nodes(tmp_path)
+    nodes.run(LONG, NOT_RESOLVING)
+    for name in nodes.running:
+        nodes.start(name)
+    assert nodes.run(2 * LONG, NOT_RESOLVING) == []
+    assert nodes.run(LONG) == [("ns1", "problem.ended", "not_resolving domains")]
+
+
 def test_word_of_a_resolver_ends_if_its_node_stays_away() -> None:
     nodes = Nodes()
     nodes.run(LONG, NOT_RESOLVING)

@@ -187,14 +187,13 @@ def own_addresses(state: State, server: Name) -> list[str] | None:
     return None if is_redirected or zone.get(server, CNAME) or zone.get(server, NS) else []
 
 
-def zones_listing_node(state: State, node: str) -> list[Name]:
-    """Return the served zones with a name server that has the address or host name of a node, in order."""
-    host = node_addresses(state).get(node)
+def zones_listing_hosts(state: State, hosts: set[str]) -> set[Name]:
+    """Return the served zones with a name server that has one of these addresses or host names."""
     zones: set[Name] = set()
     for server, users in all_name_servers(state).items():
-        if host in (format_name(server), *(own_addresses(state, server) or ())):
+        if not hosts.isdisjoint((format_name(server), *(own_addresses(state, server) or ()))):
             zones.update(users)
-    return sorted(zones, key=format_name)
+    return zones
 
 
 def iter_node_records(state: State, servers: Iterable[Name]) -> Iterator[NodeRecord]:

@@ -121,3 +121,9 @@ def test_delete_warns_once_and_before_its_question(
     assert "ns1 is a name server" in before
     assert "two days before" in before
     assert "name server" not in after
+
+
+@pytest.mark.parametrize(("address", "is_private"), [("11.0.0.2", False), ("10.0.0.1", True)])
+def test_move_keeps_dns_at_the_public_address(address: str, is_private: bool) -> None:
+    *_, start = node_move._start_steps(node_move.Move(NodeStatus("ns1", raft=f"{PUBLIC}:7300"), address), "sed")
+    assert (f"keep {PUBLIC} on the machine" in start.text) == is_private

@@ -14,7 +14,7 @@ from node.zone.zone import Zone
 Badge = tuple[str, str]
 DELEGATION_BADGES: dict[DelegationState, Badge] = {
     "delegated": ("Delegated", "ok"),
-    "lame": ("Name server fails", "bad"),
+    "lame": ("Lame delegation", "bad"),
     "differs": ("Delegation differs", "warn"),
     "elsewhere": ("Delegated elsewhere", "info"),
     "missing": ("Not delegated", "info"),

@@ -78,6 +78,18 @@ def _check_public_certificate(machines: Machines) -> None:
     machines.write_public_certificate("ns1", "dns.example.org")
     wait_until(lambda: machines.served("ns1", "dns.example.org") != own, "the node loads the new files")
 
+    machines.stop("ns1")
+    (machines.folder / "ns1" / "public.key").write_text("damaged")
+    machines.start("ns1")
+    wait_until(
+        lambda: "no public certificate" in machines.problems("certificate_refused"), "it starts and warns"
+    )
+    assert machines.served("ns1", "dns.example.org") == machines.certificates("ns1")[1]
+    machines.stop("ns1")
+    machines.write_public_certificate("ns1", "dns.example.org")
+    machines.start("ns1")
+    machines.wait_healthy("ns1")
+
 
 def test_new_ca_after_a_stolen_voter(machines: Machines) -> None:
     page = (ROOT / "docs/reference/certificates.md").read_text()

@@ -95,6 +95,14 @@ def test_new_zone(api: Api) -> None:
     assert "has no NS records" in refused.json()["detail"]
 
 
+def test_file_without_ns_records_keeps_the_name_servers(api: Api) -> None:
+    before = api.get("/v1/zones/example.org").json()["nameservers"]
+    answer = put(api, "a A 192.0.2.1\n")
+    assert answer.json()["rrsets_added"] == 1
+    assert [text for text in answer.json()["findings"] if text.startswith("error")] == []
+    assert api.get("/v1/zones/example.org").json()["nameservers"] == before
+
+
 def test_errors_have_lines(api: Api) -> None:
     """All bad lines at once, each with its number; a file cannot name other files of this node."""
     before = api.cluster.state.zones

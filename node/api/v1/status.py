@@ -1,6 +1,5 @@
 """/v1/status, /healthz, /readyz, /metrics."""
 
-import asyncio
 from collections.abc import Callable, Collection, Iterable
 
 from starlette.responses import JSONResponse, PlainTextResponse, Response
@@ -168,19 +167,19 @@ def _checks_response(parts: Iterable[tuple[str, str]], outdated_reason: str = ""
 
 
 async def compute_with_status(
-    context: ApiContext, show: Callable[..., Response], *paths: str, replicas: Collection[str] = ()
+    context: ApiContext,
+    show: Callable[[ApiContext, ClusterStatus], Response],
+    *,
+    replicas: Collection[str] = (),
 ) -> Compute:
-    """Call ``show`` with a context, the status document, and the answers of the other nodes on these paths.
+    """Call ``show`` with a context and the status document, in a thread.
 
-    Of the replicas, only those in ``replicas`` are asked, and only for their status. The document is built
-    and shown in a thread.
+    Of the replicas, only those in ``replicas`` are asked for their status.
     """
-    answers, *path_answers = await asyncio.gather(
-        context.peers.ask(replicas=replicas), *map(context.peers.ask, paths)
-    )
+    answers = await context.peers.ask(replicas=replicas)
 
     def work() -> Response:
         fixed = context.for_thread()
-        return show(fixed, build_status(fixed, answers), *path_answers)
+        return show(fixed, build_status(fixed, answers))
 
     return Compute(work)

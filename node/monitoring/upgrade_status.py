@@ -1,6 +1,5 @@
 """The next step of a rolling upgrade, from the status of the nodes."""
 
-import re
 from collections.abc import Iterable, Iterator, Sequence
 
 from node.api_types.node_status import NodeStatus
@@ -9,6 +8,7 @@ from node.api_types.upgrade import UpgradeNode, UpgradeStatus, UpgradeStep
 from node.monitoring.node_problems import LAG_ENTRIES_MAX
 from node.monitoring.problem_rows import problem_row
 from node.monitoring.replication_problems import find_digest_problems, has_reported_difference
+from node.util.version import VersionKey, version_key
 
 
 def newest_read(nodes: Iterable[NodeStatus]) -> int:
@@ -75,12 +75,8 @@ def _next_step(nodes: list[NodeStatus], *, is_unfinished: bool) -> tuple[Upgrade
     )
 
 
-def _release(node: NodeStatus) -> tuple[int, tuple[int, ...], bool, str]:
-    """Return a key that gives the order 1.9.0, 1.10.0rc2, 1.10.0rc10, 1.10.0."""
-    version = node.version or ""
-    suffix = version.lstrip("0123456789.")
-    numbers = tuple(map(int, re.findall(r"[0-9]{1,9}", version.removesuffix(suffix))))
-    return node.reads_format or 0, numbers, not suffix, re.sub(r"[0-9]+", lambda n: n[0].zfill(9), suffix)
+def _release(node: NodeStatus) -> tuple[int, VersionKey]:
+    return node.reads_format or 0, version_key(node.version or "")
 
 
 def find_data_conflict(nodes: list[NodeStatus]) -> str:

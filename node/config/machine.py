@@ -143,6 +143,12 @@ def files_in_data_dir(config: Config) -> list[Path]:
     return [path for path in paths if path is not None and path.is_relative_to(config.data_dir)]
 
 
+def list_files(config: Config) -> list[Path]:
+    """Return the configuration file, its zone files, and the files that it names for this node."""
+    named = _iter_paths((config.tables_of(config.node.name), config.encryption, config.push_tokens))
+    return sorted({*map(Path, config.sources), *named} - {config.data_dir})
+
+
 def _iter_paths(value: object) -> Iterator[Path]:
     if isinstance(value, Path):
         yield value

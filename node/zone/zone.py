@@ -4,7 +4,7 @@
 """
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from hashlib import blake2b
 from heapq import merge
 from itertools import chain, islice, takewhile
@@ -248,6 +248,11 @@ class Replacement(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     name: Name
     type: int
     rrset: RRset | None
+
+
+def list_replacements(rrsets: Mapping[tuple[Name, int], RRset | None]) -> list[Replacement]:
+    """Return a replacement for each name and type, in the same order."""
+    return [Replacement(name, type_, rrset) for (name, type_), rrset in rrsets.items()]
 
 
 def with_changes(

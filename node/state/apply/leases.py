@@ -40,7 +40,7 @@ from node.zone.rrset import (
     stable_rdata_text,
     type_to_text,
 )
-from node.zone.zone import Replacement, Zone
+from node.zone.zone import Zone, list_replacements
 
 LEASES_MAX = 10_000
 EXPIRED_RRSETS_MAX = 1_000
@@ -432,9 +432,7 @@ def _expire_in(draft: Draft, zone: Zone | None, keys: tuple[LeaseKey, ...]) -> N
             break
 
     if zone is not None:
-        draft.change_zone(
-            zone, [Replacement(name, type_, rrset) for (name, type_), rrset in overlay.items()], tuple(ended)
-        )
+        draft.change_zone(zone, list_replacements(overlay), tuple(ended))
         for (name, type_), rrset in overlay.items():
             _end_gone(draft, zone, name, type_, rrset)
 

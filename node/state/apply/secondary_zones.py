@@ -36,7 +36,7 @@ from node.zone.budget import LIMITED_STEPS_MAX, charge_for_loop
 from node.zone.catalog import CATALOG_NAME_BYTES_MAX, INVALID, new_owner
 from node.zone.name import ROOT, Name, format_name, is_within, parent, to_text
 from node.zone.serial import is_newer
-from node.zone.zone import Delta, Replacement, Zone, with_serial
+from node.zone.zone import Delta, Zone, list_replacements, with_serial
 
 ZONES_MAX = 10_000
 """Maximum number of secondary zones. Each refresh looks at all of them in the event loop."""
@@ -419,7 +419,7 @@ def _store_version(draft: Draft, command: FinishRefresh, serial: int, *, is_firs
         overlay = zones.apply_changes(draft, zone, ChangeZone(zone.name, command.changes, serial=serial))
         if isinstance(overlay, Refused):
             return overlay
-        replacements = [Replacement(name, type_, rrset) for (name, type_), rrset in overlay.items()]
+        replacements = list_replacements(overlay)
         if is_newer(serial, zone.serial) and not is_first:
             draft.change_zone(zone, replacements, serial=serial, keep_serial=True, is_whole=True)
         else:

@@ -22,7 +22,7 @@ from node.zone.budget import charge, charge_for_loop
 from node.zone.name import Name, to_text
 from node.zone.rrset import AAAA, GENERATED_TYPES, SOA, A, RRset, is_same, type_to_text
 from node.zone.serial import is_newer
-from node.zone.zone import Delta, Replacement, Zone, new_zone, with_serial
+from node.zone.zone import Delta, Replacement, Zone, list_replacements, new_zone, with_serial
 
 IMPORTS_MAX = 5_000
 """Maximum imports under way. One entry can commit all of them, in about half a second."""
@@ -52,7 +52,7 @@ def stage(draft: Draft, command: StageImport) -> Result:
     )
     if isinstance(overlay, Refused):
         return overlay
-    replacements = [Replacement(name, type_, rrset) for (name, type_), rrset in overlay.items()]
+    replacements = list_replacements(overlay)
     zone = draft.next_version(begun.zone, with_hints(draft.state, begun.zone, replacements), begun.zone.serial)
     draft.limit_followers(zone, replacements)
     if zone.rrset_count > IMPORT_RRSETS_MAX:
@@ -231,7 +231,7 @@ def _rebase(draft: Draft, zone: Zone, staged: StagedImport) -> Zone | Refused:
     if error:
         return error
 
-    replacements = [Replacement(name, type_, rrset) for (name, type_), rrset in overlay.items()]
+    replacements = list_replacements(overlay)
     return draft.next_version(
         staged.zone, with_hints(draft.state, staged.zone, replacements), staged.zone.serial
     )

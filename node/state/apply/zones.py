@@ -61,7 +61,7 @@ from node.zone.rrset import (
     with_rdatas,
 )
 from node.zone.serial import is_newer
-from node.zone.zone import Replacement, Zone, new_zone, serial_of, soa_with_serial
+from node.zone.zone import Replacement, Zone, list_replacements, new_zone, serial_of, soa_with_serial
 
 _ADDRESS_TYPES = (A, AAAA)
 _HIDING_TYPES = (NS, DNAME)
@@ -410,7 +410,7 @@ def change_zone(draft: Draft, command: ChangeZone) -> Result:
     if isinstance(overlay, Refused):
         return overlay
     leases.shorten_ttls(overlay, command.leases)
-    replacements = [Replacement(name, type_, rrset) for (name, type_), rrset in overlay.items()]
+    replacements = list_replacements(overlay)
     if command.serial is None:
         # An ordinary change may raise the serial through the SOA (RFC 2136 section 3.6).
         soa = overlay.get((zone.name, SOA))
@@ -468,7 +468,7 @@ def _create_zone(draft: Draft, command: PutZone) -> Result:
     if error:
         return error
 
-    replacements = [Replacement(name, type_, rrset) for (name, type_), rrset in overlay.items()]
+    replacements = list_replacements(overlay)
     given = [change.rrset for change in with_hints(draft.state, zone, replacements) if change.rrset is not None]
     zone = new_zone(command.zone, [*own, *given], draft.index, serial)
     draft.limit_followers(zone, replacements)

@@ -197,12 +197,17 @@ class Session:
         self.print_warnings()
         return click.confirm(question, err=True)
 
+    @property
+    def needs_confirmation(self) -> bool:
+        """Whether the user is asked before a destructive action."""
+        return not (self.settings.yes or self.settings.dry_run)
+
     def confirm(self, action: str, name: str) -> None:
         """Make the user type the name of an object before a destructive action.
 
         Without a terminal, ``--yes`` is required. Raises ``Failure`` if the action is not confirmed.
         """
-        if self.settings.yes or self.settings.dry_run:
+        if not self.needs_confirmation:
             return
         if sys.stdin is None or not sys.stdin.isatty():  # None if it is closed
             raise usage("confirmation needs a terminal", "add --yes")

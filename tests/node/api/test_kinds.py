@@ -91,6 +91,22 @@ def test_refusal_without_the_scope(api: Any, name: str) -> None:
     assert kind.rows(before) is kind.rows(api.cluster.state)
 
 
+@pytest.mark.parametrize("path", ["/v1/users", "/v1/tokens"])
+def test_only_administrators_list_users_and_tokens(api: Any, path: str) -> None:
+    assert api.get(path, headers=log_in(api, "write")).status_code == 403
+
+
+@pytest.mark.parametrize("name", ["user", "token"])
+def test_batch_revokes_no_access(api: Any, name: str) -> None:
+    """An undo would restore only the rest of the batch."""
+    kind = KINDS[name]
+    headers = log_in(api, "admin")
+    api.cluster.do(put(kind, EXAMPLES[name].spec))
+    operations = [{"method": "DELETE", "path": f"{kind.path}/{name_of(kind)}"}]
+    response = api.call("POST", "/v1/batch", json={"operations": operations}, headers=headers)
+    assert "is not possible in a batch" in response.text
+
+
 def test_hashes_are_not_shown(api: Any) -> None:
     headers = log_in(api, "admin")
     password = "$argon2id$v=19$m=19456,t=2,p=1$c2FsdHNhbHRzYWx0c2FsdA$" + "A" * 43

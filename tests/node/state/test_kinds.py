@@ -15,7 +15,7 @@ from node.state.changes.audit_log import find_entry
 from node.state.changes.comparison import compare
 from node.state.changes.plan import DesiredState, Plan, make_plan
 from node.state.changes.undo import find_differences, plan_undo
-from node.state.kinds import Kind, key_text
+from node.state.kinds import Change, Kind, key_text
 from node.state.machine import apply
 from node.state.model.command import (
     BatchCommand,
@@ -175,6 +175,22 @@ def test_audit_and_undo(kind: Kind[Any], action: str) -> None:
     assert kind.label == difference.kind
     assert not kind.has_secret or (difference.before, difference.after) == (None, None)
     assert specs(kind, before) == specs(kind, carry_out(after, plan_undo(after, entry, lambda: None)))
+
+
+@pytest.mark.parametrize("name", ["user", "token"])
+def test_undo_brings_no_revoked_access_back(name: str) -> None:
+    _, after = life_of(KINDS[name])["delete"]
+    entry = find_entry(after.audit, after.index)
+    assert entry is not None
+    assert plan_undo(after, entry, lambda: None).steps == ()
+
+
+@pytest.mark.parametrize("name", ["user", "token"])
+def test_difference_shows_no_hash_of_a_secret(name: str) -> None:
+    kind = KINDS[name]
+    spec = EXAMPLES[name].spec
+    [difference] = kind.differences(Change(kind, kind.key(spec), None, spec))
+    assert difference.after is None
 
 
 @pytest.mark.parametrize("name", [name for name, kind in KINDS.items() if kind.in_file])

@@ -59,6 +59,27 @@ def test_invalid_scope_allows_nothing(text: str) -> None:
         assert allows([text], Need("read")) or "=" in text
 
 
+@pytest.mark.parametrize(
+    ("token", "code"),
+    [
+        (ApiToken("x" * 63, bytes(32), ("read",) * 16), None),
+        (ApiToken("x" * 64, bytes(32), ("read",)), "invalid"),
+        (ApiToken("alice/ci", bytes(32), ("read",)), "invalid"),
+        (ApiToken("local", bytes(32), ("read",)), "invalid"),
+        (ApiToken("node", bytes(32), ("read",)), "invalid"),
+        (ApiToken("ci", bytes(31), ("read",)), "invalid"),
+        (ApiToken("ci", bytes(32), ()), "invalid"),
+        (ApiToken("ci", bytes(32), ("read",) * 17), "invalid"),
+        (ApiToken("ci", bytes(32), ("read", "god")), "invalid"),
+        (ApiToken("ci", b"\x01" * 32, ("read",)), "conflict"),
+    ],
+)
+def test_new_token_is_valid_and_has_its_own_secret(token: ApiToken, code: str | None) -> None:
+    state, _ = apply_command(State(), TOKEN.put(ApiToken("admin", b"\x01" * 32, ("admin",))))
+    _, result = apply_command(state, TOKEN.put(token))
+    assert getattr(result, "code", None) == code
+
+
 def test_scope_conditions() -> None:
     zone = from_text("example.org")
     name = from_text("a.example.org")

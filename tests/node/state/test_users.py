@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from node.state.apply.tokens import TOKEN, TOKENS_MAX
+from node.state.apply.tokens import TOKEN, TOKENS_MAX, find_token
 from node.state.apply.users import (
     LOCK_MS_MIN,
     SESSIONS_MAX,
@@ -15,7 +15,7 @@ from node.state.apply.users import (
     token_rights,
 )
 from node.state.machine import apply_entry
-from node.state.model.command import Command, Entry
+from node.state.model.command import Command, Entry, Member
 from node.state.model.command_types import (
     AddUserToken,
     ApiToken,
@@ -28,7 +28,11 @@ from node.state.model.token_scopes import CHARACTERS_MAX
 from node.state.snapshot import digest, dump, load
 from node.state.state import Refused, State
 from node.util.passwords import hash_password, is_password
+from tests.support.state.commands import restored
+from tests.support.state.machine import seeded
 from tests.support.state.users import HASH, names, run, token
+
+DAY_MS = 86_400_000
 
 
 def refusal(state: State, command: Command) -> str:
@@ -58,14 +62,92 @@ def test_password_hash() -> None:
     [
         PutUser("a/b", ("read",)),
         PutUser("local", ("read",)),
+        PutUser("x" * 101, ("read",)),
         PutUser("alice", ()),
         PutUser("alice", ("god",)),
         PutUser("alice", ("read",), "secret"),
         PutUser("alice", ("read",), HASH.replace("m=19456", "m=9999999")),
+        PutUser("alice", ("read",), f"{HASH}$more"),
     ],
 )
 def test_invalid_users(user: PutUser) -> None:
     assert refusal(State(), user) == "invalid"
+
+
+def test_user_with_an_invalid_token_is_invalid(state: State) -> None:
+    """A backup brings a user together with the tokens."""
+    assert USER.problem(replace(state.users["alice"].spec, tokens=(token("ci", "god"),)))
+
+
+SINGLE_SIGN_ON = PutUser("bob", ("read",), subject="provider 1")
+
+
+@pytest.mark.parametrize(
+    ("command", "code"),
+    [
+        (PutUser("alice", ("admin",), if_index=0), "precondition"),
+        (PutUser("nobody", password=HASH), "not-found"),
+        (PutUser("alice", subject="provider 1"), "conflict"),
+        (PutUser("bob", subject="provider 2"), "conflict"),
+        (PutUser("bob", ("admin",), oidc_index=1), "conflict"),
+        (AddUserToken("alice", token("1"), account=PutUser("alice", subject="provider 1")), "conflict"),
+        (AddUserToken("bob", token("ci", "read")), "forbidden"),
+        (AddUserToken("alice", token("a/b", "read")), "invalid"),
+        (AddUserToken("alice", token("ci", "heartbeat")), "conflict"),
+        (AddUserToken("nobody", token("1")), "not-found"),
+        (RevokeUserTokens("nobody"), "not-found"),
+        (TryTotpCode("nobody", 1, 1), "conflict"),
+        (TryTotpCode("alice", 1, 1), "conflict"),
+    ],
+)
+def test_refusals(state: State, command: Command, code: str) -> None:
+    state = run(state, SINGLE_SIGN_ON, AddUserToken("alice", token("ci", "read")))
+    assert refusal(state, command) == code
+
+
+def test_user_is_not_replaced_as_a_whole(state: State) -> None:
+    """That could bring back a revoked token."""
+    assert refusal(state, USER.put(state.users["alice"].spec)) == "invalid"
+
+
+def test_single_sign_on_creates_the_user_and_updates_the_scopes(state: State) -> None:
+    first = replace(SINGLE_SIGN_ON, scopes=("admin",), oidc_index=0)
+    state = run(state, AddUserToken("bob", token("1"), account=first))
+    state = run(state, AddUserToken("bob", token("2"), account=SINGLE_SIGN_ON))
+    assert state.users["bob"].scopes == ("read",)
+
+
+def test_condition_on_the_version_of_a_user(state: State) -> None:
+    run(state, PutUser("alice", ("read",), if_index=state.users["alice"].index))
+    run(state, PutUser("bob", ("read",), if_index=0))
+
+
+def test_limit_of_users_stops_only_new_ones(state: State, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.state.apply.users.USERS_MAX", 1)
+    assert refusal(state, PutUser("bob", ("read",))) == "conflict"
+    run(state, PutUser("alice", ("read",)))
+
+
+FIRST_ACCOUNT = PutUser("first", ("admin",), HASH, setup_link="5a" * 32)
+
+
+def test_setup_link_works_once() -> None:
+    state = run(State(), FIRST_ACCOUNT, USER.delete("first"))
+    assert refusal(state, FIRST_ACCOUNT) == "conflict"
+
+
+def test_setup_link_does_not_work_beside_a_user(state: State) -> None:
+    assert refusal(state, FIRST_ACCOUNT) == "conflict"
+
+
+def test_setup_link_does_not_work_after_a_restore() -> None:
+    assert refusal(restored(seeded().state), FIRST_ACCOUNT) == "conflict"
+
+
+def test_backup_brings_back_tokens_but_no_sessions() -> None:
+    state = run(seeded().state, PutUser("alice", ("read",), HASH))
+    state = run(state, AddUserToken("alice", token("1")), AddUserToken("alice", token("ci", "read")))
+    assert names(restored(state)) == ["ci"]
 
 
 def test_session_has_present_rights(state: State) -> None:
@@ -121,6 +203,22 @@ def test_number_of_sessions_and_tokens(state: State) -> None:
     assert refusal(state, AddUserToken("alice", token("more", "read"))) == "conflict"
 
 
+@pytest.mark.parametrize(
+    ("new", "at_ms", "expected"),
+    [
+        (token("new", "read"), 8, ["session", "ci", "new"]),
+        (token("new", "read"), 9, ["new"]),
+        (token("new"), 9, ["ci", "new"]),
+        (token("ci"), 9, ["ci"]),
+    ],
+)
+def test_expired_tokens_give_way(state: State, new: ApiToken, at_ms: int, expected: list[str]) -> None:
+    """A login removes only sessions, because the token is still valid if the clock is ahead."""
+    expiring = (token("session", expires_ms=9), token("ci", "read", expires_ms=9))
+    state = run(state, *(AddUserToken("alice", each) for each in expiring))
+    assert names(run(state, AddUserToken("alice", new), at_ms=at_ms)) == expected
+
+
 def test_logging_out(state: State) -> None:
     state = run(state, *(AddUserToken("alice", token(each)) for each in ("1", "2", "3")))
     state = run(state, AddUserToken("alice", token("ci", "read")), RevokeUserTokens("alice", ("2",)))
@@ -128,6 +226,18 @@ def test_logging_out(state: State) -> None:
     assert names(run(state, RevokeUserTokens("alice"))) == ["ci"]
     assert names(run(state, PutUser("alice", password=HASH.replace("b", "c")))) == ["ci"]
     assert names(run(state, PutUser("alice", password=HASH))) == ["1", "3", "ci"]
+
+
+@pytest.mark.parametrize("totp", [b"other", b""])
+def test_change_of_the_second_factor_ends_the_other_sessions(state: State, totp: bytes) -> None:
+    state = run(state, PutUser("alice", totp=b"sealed"))
+    state = run(state, *(AddUserToken("alice", each) for each in (token("1"), token("2"), token("ci", "read"))))
+    assert names(run(state, PutUser("alice", totp=totp, kept_session="2"))) == ["2", "ci"]
+
+
+def test_unchanged_user_keeps_the_version(state: State) -> None:
+    """A new one would refuse the logins that are under way."""
+    assert run(state, PutUser("alice", password=HASH)).users == state.users
 
 
 def test_log_in_depends_on_version_of_user(state: State) -> None:
@@ -158,6 +268,20 @@ def test_last_administrator_stays(before: list[Command], command: Any) -> None:
     run(run(state, ADMIN, TOKEN.put(ApiToken("second", b"\x02" * 32, ("admin",)))), guarded)
 
 
+def test_force_deletes_the_last_administrator(state: State) -> None:
+    state = run(state, PutUser("bob", ("admin",), HASH), USER.delete("bob", force=True))
+    assert list(state.users) == ["alice"]
+
+
+def test_users_can_change_if_there_was_no_administrator(state: State) -> None:
+    run(state, PutUser("alice", ("read",), keeps_administrator=True))
+
+
+def test_user_cannot_have_the_name_of_a_node() -> None:
+    state = State(members=(Member("ns1"), Member("ns2")))
+    assert refusal(state, PutUser("ns1", ("read",))) == "conflict"
+
+
 def test_names_are_unique(state: State) -> None:
     """Events name users and tokens, so one name means one of them."""
     assert refusal(state, TOKEN.put(ApiToken("alice", b"\x01" * 32, ("read",)), force=True)) == "conflict"
@@ -179,6 +303,45 @@ def test_wrong_codes_lock_the_second_factor(state: State) -> None:
     assert refusal(used, right) == "forbidden"
 
 
+def try_code(state: State, step: int | None) -> TryTotpCode:
+    """Return the command for a code of Alice; None stands for a wrong one."""
+    return TryTotpCode("alice", step, state.users["alice"].index)
+
+
+@pytest.mark.parametrize(
+    ("wrong_codes", "wait_s"), [(4, 0), (5, 30), (6, 60), (11, 1_920), (12, 3_600), (30, 3_600)]
+)
+def test_wait_doubles_up_to_an_hour(state: State, wrong_codes: int, wait_s: int) -> None:
+    state = run(state, PutUser("alice", totp=b"sealed"))
+    for day in range(wrong_codes):
+        state = run(state, try_code(state, None), at_ms=day * DAY_MS)
+    now_ms = (wrong_codes - 1) * DAY_MS
+    totp = state.users["alice"].totp
+    assert totp is not None
+    assert max(0, totp.locked_until_ms - now_ms) == 1_000 * wait_s
+
+
+def test_only_a_new_password_ends_the_wait(state: State) -> None:
+    state = run(state, PutUser("alice", totp=b"sealed"))
+    state = run(state, *[try_code(state, None)] * WRONG_CODES_MAX)
+    state = run(state, PutUser("alice", ("read",)), PutUser("alice", password=HASH))
+    assert refusal(state, try_code(state, 1)) == "forbidden"
+
+    state = run(state, PutUser("alice", password=HASH.replace("b", "c")))
+    run(state, try_code(state, 1))
+
+
+def test_code_that_set_up_the_second_factor_stays_used(state: State) -> None:
+    state = run(state, PutUser("alice", totp=b"sealed", totp_step=5))
+    state = run(state, try_code(state, None), PutUser("alice", password=HASH.replace("b", "c")))
+    assert refusal(state, try_code(state, 5)) == "forbidden"
+
+
+def test_code_of_a_replaced_second_factor_is_refused(state: State) -> None:
+    state = run(state, PutUser("alice", totp=b"sealed"))
+    assert refusal(run(state, PutUser("alice", totp=b"other")), try_code(state, 1)) == "conflict"
+
+
 def test_second_factor_stays_until_it_is_removed(state: State) -> None:
     state = run(state, PutUser("alice", totp=b"sealed"), PutUser("alice", ("read",)))
     assert state.users["alice"].spec.totp == b"sealed"
@@ -196,6 +359,11 @@ def test_use_is_recorded_only_for_the_named_token_of_a_user(state: State) -> Non
     state = run(state, *(AddUserToken("alice", token(name, "read")) for name in ("ci", "idle")))
     state = run(state, RecordTokenUses(9, ("alice/ci", "nobody/idle")))
     assert [row.used_day for row in state.users["alice"].tokens] == [9, 0]
+
+
+def test_only_tokens_of_a_user_are_found_by_name(state: State) -> None:
+    state = run(state, AddUserToken("alice", token("1a")), AddUserToken("alice", token("ci", "read")))
+    assert find_token(state, "alice/1a") is None
 
 
 def test_uses_of_all_tokens_fit_into_one_entry(state: State) -> None:

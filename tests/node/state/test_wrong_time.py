@@ -207,6 +207,24 @@ def test_tokens_and_sessions_last_as_long_as_was_asked_for() -> None:
     assert not has_future_tokens(state, NOW_MS)
 
 
+@pytest.mark.parametrize(
+    ("created_ms", "expires_ms"), [(AHEAD_MS, 0), (NOW_MS - MINUTE_MS, NOW_MS + MINUTE_MS)]
+)
+def test_other_tokens_keep_their_expiry(created_ms: int, expires_ms: int) -> None:
+    spec = token("ci", "read", expires_ms=expires_ms)
+    state = run(State(), PutUser("alice", ("admin",), HASH))
+    state = run(state, AddUserToken("alice", spec), TOKEN.put(spec), at_ms=created_ms)
+    state = run(state, ApplySchedule(NOW_MS))
+    assert [known.spec for known in (state.tokens["ci"], *state.users["alice"].tokens)] == [spec] * 2
+
+
+def test_a_token_that_was_created_expired_still_expires() -> None:
+    """An expiry of 0 would mean never."""
+    spec = token("ci", "read", expires_ms=AHEAD_MS - NOW_MS)
+    state = run(State(), TOKEN.put(spec, force=True), at_ms=AHEAD_MS)
+    assert 0 < run(state, ApplySchedule(NOW_MS)).tokens["ci"].spec.expires_ms <= NOW_MS
+
+
 def test_a_login_in_the_future_deletes_no_token() -> None:
     lasting = token("ci", "read", expires_ms=NOW_MS + MINUTE_MS)
     state = run(State(), PutUser("alice", ("read",), HASH), AddUserToken("alice", lasting), at_ms=NOW_MS)

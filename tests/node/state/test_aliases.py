@@ -217,6 +217,39 @@ def test_an_import_that_writes_an_alias_again_keeps_its_addresses(aliased: Memor
     assert addresses(aliased) == ["198.51.100.1", "2001:db8::1"]
 
 
+def test_an_import_that_writes_an_alias_again_keeps_its_hints(aliased: MemoryCluster) -> None:
+    hints = rrset("shop", "HTTPS", "1 . ipv4hint=auto")
+    accept(aliased, change(PutRRset(hints)))
+    before = aliased.state.zones[ZONE].get(SHOP, hints.type)
+    accept(
+        aliased,
+        StageImport("id", ZONE, 0, (DeleteRRset(SHOP, ALIAS),)),
+        StageImport("id", ZONE, 1, (PutRRset(TO_LB),)),
+        CommitImport(ZONE, "id", 2),
+    )
+    assert aliased.state.zones[ZONE].get(SHOP, hints.type) == before
+
+
+@pytest.mark.parametrize("deletes_alias", [False, True])
+def test_an_import_hides_no_alias_that_stays(cluster: MemoryCluster, deletes_alias: bool) -> None:
+    alias = rrset("a.sub", "ALIAS", "lb.example.net.")
+    delegation = rrset("sub", "NS", "ns.example.net.")
+    accept(cluster, change(PutRRset(alias)))
+    accept(cluster, StageImport("id", ZONE, 0, (DeleteRRset(alias.name, ALIAS), PutRRset(delegation))))
+    cluster.do(StageImport("id", ZONE, 1, () if deletes_alias else (PutRRset(alias),)))
+    assert isinstance(cluster.do(CommitImport(ZONE, "id", 2)).result, Accepted) == deletes_alias
+
+
+def test_an_imported_alias_does_not_keep_the_address_that_it_replaces(cluster: MemoryCluster) -> None:
+    accept(
+        cluster,
+        change(PutRRset(STATIC)),
+        StageImport("id", ZONE, 0, (DeleteRRset(SHOP, A), PutRRset(TO_LB))),
+        CommitImport(ZONE, "id", 1),
+    )
+    assert "192.0.2.80" not in addresses(cluster)
+
+
 def test_an_import_takes_the_same_steps_after_a_snapshot(aliased: MemoryCluster) -> None:
     accept(aliased, StageImport("id", ZONE, 0, (PutRRset(rrset("new", "TXT", "x")),)))
     loaded = snapshot.load(snapshot.dump(aliased.state))

@@ -188,6 +188,13 @@ def test_failover_during_an_import() -> None:
     assert answered(server, "new") == WITHOUT_SECOND.replace(" . ", " www.example.org. ")
 
 
+def test_import_fills_in_hints() -> None:
+    server = Server()
+    server.do(StageImport("i", ZONE, 0, (PutRRset(rrset("www", "HTTPS", AUTO)),)))
+    server.do(CommitImport(ZONE, "i", 1))
+    assert answered(server) == ALL
+
+
 def test_new_zone_has_hints(cluster: MemoryCluster) -> None:
     apex = from_text("example.net")
     rrsets = (rrset("example.net.", "HTTPS", AUTO), rrset("example.net.", "A", "192.0.2.9"))
@@ -206,6 +213,7 @@ def test_refusals() -> None:
         (put("a", "HTTPS", "1 cdn.example.net. ipv4hint=auto"), "need a target in this zone"),
         (for_class("office", "mail", "HTTPS", AUTO), "records of a class cannot have automatic hints"),
         (put("www", "HTTPS", AUTO), "at most 100 names"),
+        (StageImport("i", ZONE, 0, put("www", "HTTPS", AUTO).changes), "at most 100 names"),
         (ChangeZone(ZONE, (PutRRset(rrset("a", "HTTPS", *nine)),)), "at most 8 records"),
         (put("a", "HTTPS", f"{AUTO} key999={'x' * 4000}"), "4096 bytes"),
     ):

@@ -16,11 +16,20 @@ from node.state.model.command import (
     PutZone,
     StageImport,
 )
-from node.state.model.command_types import DeleteRRset, LeaseRequest, PutRRset, RollKey, SignZone, UnsignZone
+from node.state.model.command_types import (
+    DeleteRRset,
+    KeepSignatures,
+    LeaseRequest,
+    PutRRset,
+    RollKey,
+    SignZone,
+    UnsignZone,
+)
 from node.state.model.secondary_types import FinishRefresh, SecondaryZone
 from node.state.state import Accepted, Refused
 from node.zone.lease import LeaseKey
 from node.zone.rrset import DS, NS
+from tests.support.state.commands import refusal
 from tests.support.state.machine import SETTINGS, ZONE, rrset
 from tests.support.state.signing import (
     DAY_S,
@@ -58,6 +67,28 @@ def test_import_during_a_pass_starts_it_again(step: str) -> None:
     cluster.keep(TIME_S)
     assert cluster.step != step
     assert findings(cluster.zone) == []
+
+
+@pytest.mark.parametrize("step", ["signing", "resign", "unsigning"])
+def test_import_does_not_undo_the_end_of_a_pass(step: str) -> None:
+    """Its copy of the zone lacks the last signatures, or still has the removed ones."""
+    cluster = SigningCluster() if step == "signing" else signed()
+    start = {
+        "signing": SignZone(ZONE, KEY, TIME_S),
+        "resign": RollKey(ZONE, NEW_KEY, TIME_S, emergency=True),
+        "unsigning": UnsignZone(ZONE, TIME_S, force=True),
+    }[step]
+    accept(cluster, ChangeZone(ZONE, many(SIGNED_NAMES_MAX)), start)
+    *earlier, last_part, end = filter(None, signing_work(cluster.state, ZONE, TIME_S))
+    accept(cluster, *earlier, StageImport("x", ZONE, 0, (PutRRset(SUB_NS),)), last_part, end)
+    assert "changed in the meantime" in refusal(cluster, CommitImport(ZONE, "x", 1))
+
+
+def test_import_brings_no_signatures_from_the_future_back() -> None:
+    cluster = signed()
+    correction = KeepSignatures(ZONE, TIME_S - 100 * DAY_S, cluster.state.signing[ZONE].index)
+    accept(cluster, StageImport("x", ZONE, 0, (PutRRset(SUB_NS),)), correction)
+    assert "changed in the meantime" in refusal(cluster, CommitImport(ZONE, "x", 1))
 
 
 def test_parts_may_end_between_ns_and_ds() -> None:

@@ -9,6 +9,7 @@ from node.state.machine import apply_entry
 from node.state.model.command import (
     CastVotes,
     ChangeZone,
+    Command,
     CommitImport,
     DeleteService,
     Entry,
@@ -18,14 +19,25 @@ from node.state.model.command import (
     PutZone,
     StageImport,
 )
-from node.state.model.command_types import AddRdatas, Change, DeleteRRset, LeaseRequest, PutRRset
+from node.state.model.command_types import (
+    AddRdatas,
+    Change,
+    DeleteRRset,
+    LeaseRequest,
+    PutRRset,
+    RollKey,
+    SignZone,
+)
 from node.state.model.zone_settings import zone_settings
 from node.state.state import Accepted, Refused, State
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import NS, SOA, A, RRset
 from node.zone.zone import Zone
+from tests.support.state.commands import accept
 from tests.support.state.machine import SETTINGS, WWW, ZONE, MemoryCluster, rrset, service
+from tests.support.state.quotas import quota
+from tests.support.state.signing import KEY, KEYRING, NEW_KEY, TIME_S, findings
 
 OTHER = from_text("example.net")
 
@@ -125,6 +137,77 @@ def test_commit_fails_after_concurrent_change(cluster: MemoryCluster) -> None:
     assert zone is cluster.state.zones[ZONE]
 
 
+def put(*rrsets: RRset) -> ChangeZone:
+    return ChangeZone(ZONE, tuple(map(PutRRset, rrsets)))
+
+
+def fail_over(cluster: MemoryCluster, address: str = "192.0.2.1") -> None:
+    accept(cluster, *(CastVotes(node, (HealthVote(WWW, address, False),)) for node in ("ns1", "ns2", "ns3")))
+
+
+HOST = rrset("host", "A", "192.0.2.7")
+HINTS = rrset("web", "HTTPS", "1 host ipv4hint=auto")
+
+
+@pytest.mark.parametrize("is_signed", [False, True])
+@pytest.mark.parametrize(
+    "commands",
+    [
+        [put(rrset("new", "TXT", "x"))],
+        [put(rrset("www", "TXT", "x"))],
+        [put(rrset("new", "HTTPS", "1 ."))],
+        [put(rrset("web", "HTTPS", "2 ."))],
+        [put(HINTS, rrset("host", "A", "192.0.2.8"))],
+        [ChangeZone(ZONE, (DeleteRRset(HINTS.name, HINTS.type),))],
+        [stage(0, rrset("new", "TXT", "x"), id_="other"), CommitImport(ZONE, "other", 1)],
+    ],
+)
+def test_failover_hides_no_concurrent_change(
+    cluster: MemoryCluster, commands: list[Command], is_signed: bool
+) -> None:
+    cluster.keyring = KEYRING
+    accept(cluster, put(HOST, HINTS), *[SignZone(ZONE, KEY, TIME_S)] * is_signed)
+    accept(cluster, stage(0, rrset("a", "A", "192.0.2.1")), *commands)
+    fail_over(cluster)
+    assert "it changed in the meantime" in refusal(cluster.do(CommitImport(ZONE, "i", 1)).result)[1]
+
+
+def test_commit_fails_after_a_new_key(cluster: MemoryCluster) -> None:
+    cluster.keyring = KEYRING
+    accept(cluster, SignZone(ZONE, KEY, TIME_S), stage(0, HOST), RollKey(ZONE, NEW_KEY, TIME_S))
+    assert "it changed in the meantime" in refusal(cluster.do(CommitImport(ZONE, "i", 1)).result)[1]
+
+
+def test_failover_does_not_stop_the_import_of_a_signed_zone(cluster: MemoryCluster) -> None:
+    cluster.keyring = KEYRING
+    accept(cluster, SignZone(ZONE, KEY, TIME_S), stage(0, HOST))
+    fail_over(cluster)
+    accept(cluster, CommitImport(ZONE, "i", 1))
+    assert len(cluster.addresses()) == 2
+    assert findings(cluster.state.zones[ZONE]) == []
+
+
+def test_earlier_change_does_not_stop_the_import(cluster: MemoryCluster) -> None:
+    accept(cluster, put(HOST))
+    accept(cluster, stage(0, rrset("a", "A", "192.0.2.1"), if_serial=cluster.state.zones[ZONE].serial))
+    fail_over(cluster)
+    accept(cluster, CommitImport(ZONE, "i", 1))
+
+
+def test_address_replaces_an_alias_that_changes_meanwhile(cluster: MemoryCluster) -> None:
+    alias = rrset("host", "ALIAS", "www")
+    accept(cluster, put(alias), stage(0, DeleteRRset(alias.name, alias.type), HOST))
+    fail_over(cluster)
+    accept(cluster, CommitImport(ZONE, "i", 1))
+    assert cluster.addresses(A, HOST.name) == HOST.rdatas
+
+
+def test_commit_takes_only_a_copy_of_its_own_zone(cluster: MemoryCluster) -> None:
+    """The client's rights are checked for the zone that the commit names."""
+    accept(cluster, PutZone(OTHER, SETTINGS), stage(0, HOST))
+    assert "not in progress" in refusal(cluster.do(CommitImport(OTHER, "i", 1)).result)[1]
+
+
 def test_commit_cannot_hide_new_service(cluster: MemoryCluster) -> None:
     cluster.do(stage(0, rrset("sub", "NS", "ns.example.com.")))
     cluster.do(PutService(service("192.0.2.9", fqdn=from_text("api.sub.example.org"))))
@@ -168,6 +251,59 @@ def test_commit_fails_after_zone_was_created(cluster: MemoryCluster) -> None:
     assert refusal(cluster.do(stage(0, id_="k", zone=OTHER, if_serial=77)).result)[0] == "precondition"
 
 
+@pytest.mark.parametrize(
+    ("zone", "nameservers", "code"), [(ZONE, SETTINGS.nameservers, "precondition"), (OTHER, (), "invalid")]
+)
+def test_import_creates_no_existing_or_invalid_zone(
+    cluster: MemoryCluster, zone: Name, nameservers: tuple[Name, ...], code: str
+) -> None:
+    settings = msgspec.structs.replace(SETTINGS, nameservers=nameservers)
+    assert refusal(cluster.do(stage(0, zone=zone, create=settings)).result)[0] == code
+
+
+def test_new_zone_cannot_hide_a_service(cluster: MemoryCluster) -> None:
+    accept(cluster, stage(0, zone=WWW, create=SETTINGS))
+    assert "belongs to the zone example.org" in refusal(cluster.do(CommitImport(WWW, "i", 1)).result)[1]
+
+
+def test_new_zone_needs_readable_keys(cluster: MemoryCluster) -> None:
+    accept(cluster, stage(0, zone=OTHER, create=SETTINGS))
+    assert refusal(cluster.do(CommitImport(OTHER, "i", 1, signing=b"damaged")).result)[0] == "invalid"
+
+
+def test_new_zone_starts_with_serial_1(cluster: MemoryCluster) -> None:
+    accept(cluster, stage(0, zone=OTHER, create=SETTINGS), CommitImport(OTHER, "i", 1))
+    assert cluster.state.zones[OTHER].serial == 1
+
+
+@pytest.mark.parametrize(
+    ("rrsets", "serial", "keeps_serial", "expected"),
+    [
+        ((HOST,), 500, False, 2),
+        ((HOST,), 500, True, 500),
+        ((HOST,), None, True, 2),
+        ((), 500, True, 500),
+        ((), 1, True, 1),
+        ((rrset("@", "RRSIG", "SOA 13 2 60 20900101000000 20200101000000 7 @ AAAA"),), 500, False, 500),
+    ],
+)
+def test_import_adopts_a_newer_serial(
+    rrsets: tuple[RRset, ...], serial: int | None, keeps_serial: bool, expected: int
+) -> None:
+    """It does so on request, and for a zone whose SOA record has a signature from elsewhere."""
+    cluster = MemoryCluster()
+    accept(
+        cluster, PutZone(ZONE, SETTINGS), stage(0, *rrsets), CommitImport(ZONE, "i", 1, serial, keeps_serial)
+    )
+    assert cluster.state.zones[ZONE].serial == expected
+
+
+def test_restore_is_not_bound_by_the_present_quota(cluster: MemoryCluster) -> None:
+    accept(cluster, quota(aliases=1))
+    aliases = (rrset("a", "ALIAS", "www"), rrset("b", "ALIAS", "www"))
+    accept(cluster, stage(0, *aliases, defers_quota=True))
+
+
 def test_import_without_changes(cluster: MemoryCluster) -> None:
     zone = cluster.state.zones[ZONE]
     cluster.do(stage(0, rrset("a", "A", "192.0.2.1")))
@@ -204,6 +340,25 @@ def test_number_of_imports_is_limited(cluster: MemoryCluster, monkeypatch: pytes
     cluster.do(ExpireImports((("0", cluster.state.imports["0"].index), ("1", 99))))
     assert sorted(cluster.state.imports) == ["1", "2", "3"]
     assert "1 to 64 characters" in refusal(cluster.do(stage(0, id_="x" * 65)).result)[1]
+
+
+@pytest.mark.parametrize("ids", ["abc", "bac"])
+def test_third_import_of_a_zone_replaces_its_oldest(cluster: MemoryCluster, ids: str) -> None:
+    accept(cluster, stage(0, id_="other", zone=OTHER, create=SETTINGS), *(stage(0, id_=id_) for id_ in ids))
+    assert set(cluster.state.imports) == {"other", *ids[1:]}
+
+
+def test_size_of_imports_is_limited(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    rrset_count = cluster.state.zones[ZONE].rrset_count + 1
+    monkeypatch.setattr(zone_import, "IMPORT_RRSETS_MAX", rrset_count)
+    monkeypatch.setattr(zone_import, "ALL_RRSETS_MAX", rrset_count)
+    accept(cluster, stage(0, HOST))
+    assert "at most" in refusal(cluster.do(stage(1, HINTS)).result)[1]
+    assert "which is the limit" in refusal(cluster.do(stage(0, id_="more")).result)[1]
+
+
+def test_expiry_skips_an_import_that_has_ended(cluster: MemoryCluster) -> None:
+    accept(cluster, ExpireImports((("gone", 1),)))
 
 
 def test_import_survives_snapshot(cluster: MemoryCluster) -> None:

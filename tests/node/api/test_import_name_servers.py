@@ -48,11 +48,22 @@ def import_edited_export(api: Api, old: str, new: str) -> None:
     api.put("/v1/zones/first.com/file", content=export.replace(old, new).encode()).raise_for_status()
 
 
-@pytest.mark.parametrize("records", ["", OURS, f"{OURS}* A {OTHER}", f"{OURS}ns1 TXT text", "@ NS NS1"])
+@pytest.mark.parametrize(
+    "records",
+    ["", OURS, f"{OURS}* A {OTHER}", f"{OURS}ns1 TXT text", "@ NS NS1", "sub NS ns.provider.com."],
+)
 def test_name_server_keeps_its_address(api: Api, records: str) -> None:
     put_file(api, records).raise_for_status()
     assert addresses(api, "mail") == ["192.0.2.25"]
     assert addresses(api, "ns1") == [ONE]
+
+
+def test_name_server_keeps_its_ipv6_address(api: Api) -> None:
+    set_nodes(api, "2a00::1", "2a00::2")
+    put_file(api, "@ NS ns1\nns1 AAAA 2a00::1", "six.com").raise_for_status()
+    put_file(api, "@ NS ns1", "six.com").raise_for_status()
+    assert own_addresses(api.cluster.state, from_text("ns1.six.com")) == ["2a00::1"]
+    assert put_file(api, "@ NS ns1\nns1 AAAA 2a00::9", "six.com").status_code == 409
 
 
 def test_kept_addresses_do_not_count_as_records_of_the_file(api: Api) -> None:
@@ -122,6 +133,17 @@ def test_name_servers_can_be_renamed(api: Api) -> None:
 def test_domain_can_leave_if_the_addresses_stay(api: Api) -> None:
     put_file(api, f"{THEIRS}ns1 A {ONE}").raise_for_status()
     assert servers(api) == ["ns.provider.com"]
+
+
+def test_other_name_with_the_address_of_a_node_is_no_name_server(api: Api) -> None:
+    assert put_file(api, f"{THEIRS}www A {ONE}").status_code == 409
+
+
+def test_disabled_address_of_a_node_does_not_count(api: Api) -> None:
+    path = "/v1/zones/own.com/rrsets/ns1.own.com/A"
+    put_file(api, f"@ NS ns1\nns1 A {ONE}", "own.com").raise_for_status()
+    api.put(path, json={"rdatas": [ONE], "disabled": True}).raise_for_status()
+    assert put_file(api, f"@ NS ns1\nns1 A {OTHER}", "own.com").status_code == 200
 
 
 def test_refusal_does_not_confirm_a_private_address(api: Api) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from node.notify.alarms import Alarms, ClusterView
+from node.notify.alarms import ENDED_ROUNDS, Alarms, ClusterView
 from node.notify.problems import (
     AFTERMATH_ROUNDS,
     REBOOT_ROUNDS,
@@ -424,11 +424,14 @@ def test_word_of_a_resolver_is_not_repeated_after_a_power_cut(tmp_path: Path) ->
     assert nodes.run(LONG) == [("ns1", "problem.ended", "not_resolving domains")]
 
 
-def test_word_of_a_resolver_ends_if_its_node_stays_away() -> None:
-    nodes = Nodes()
+def test_word_of_a_resolver_ends_while_its_node_stays_away(tmp_path: Path) -> None:
+    nodes = Nodes(tmp_path)
     nodes.run(LONG, NOT_RESOLVING)
     del nodes.running["ns1"]
     assert ("ns2", "problem.ended", "not_resolving domains") in nodes.run(REBOOT_ROUNDS + LONG, down("ns1"))
+    nodes.run(2 * ENDED_ROUNDS + LONG, down("ns1"))
+    nodes.start("ns1")
+    assert ("ns2", "problem.started", "not_resolving domains") in nodes.run(2 * LONG, NOT_RESOLVING)
 
 
 def test_old_answers_of_a_halted_node_are_sent_only_if_they_last() -> None:

@@ -19,6 +19,7 @@ import structlog
 
 from node.cluster.cluster import Cluster
 from node.cluster.leader_tasks import find_shared_format
+from node.state.apply.signing import require_signing_secrets
 from node.state.backup import NOT_EMPTY, SERIAL_STEP_MAX, BackupHeader, BackupReader, BadBackup, pieces_for_log
 from node.state.model.command import Command, Member, RestorePieces, StartRestore
 from node.state.node_tags import decode
@@ -95,9 +96,7 @@ def read_backup(
         with _open_backup(path, descriptor) as file, show_progress("Verifying the backup"):
             reader = BackupReader(file)
             _require_cluster(path, reader.header.cluster, cluster, of)
-            for signing in reader.survey().state.signing.values():
-                for key in signing.keys:
-                    keyring.require_secret_of(key)
+            require_signing_secrets(reader.survey().state, keyring)
     except CannotSign as error:
         raise CannotRestore(
             f"the backup {path} has signed zones, and this node cannot sign: {error}. "

@@ -431,6 +431,7 @@ def test_word_of_a_resolver_ends_while_its_node_stays_away(tmp_path: Path) -> No
     assert ("ns2", "problem.ended", "not_resolving domains") in nodes.run(REBOOT_ROUNDS + LONG, down("ns1"))
     nodes.run(2 * ENDED_ROUNDS + LONG, down("ns1"))
     nodes.start("ns1")
+    nodes.running = dict(sorted(nodes.running.items()))  # it acts first, so it offers its old alarm
     assert ("ns2", "problem.started", "not_resolving domains") in nodes.run(2 * LONG, NOT_RESOLVING)
 
 

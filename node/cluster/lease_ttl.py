@@ -26,6 +26,7 @@ from node.cluster.cluster import Cluster
 from node.cluster.lease_followers import FollowerLimits, find_follower_limits
 from node.state.model.command import ExpireLeases, LeasePeriod
 from node.state.state import Changed, State, find_publisher, has_publisher, lacks_addresses, record_values
+from node.util.tasks import is_pending
 from node.util.timers import next_period
 from node.zone.dnssec.signer import Signer
 from node.zone.lease import SUBTREE, LeaseKey, without_record
@@ -194,7 +195,7 @@ class LeaseAwareZones:
 
     def _end_due(self, node: str) -> None:
         """Propose the end of expired leases, the oldest first."""
-        if self._ending is not None and not self._ending.done():
+        if is_pending(self._ending):
             return
         now_s = self._monotonic_s()
         due = sorted((lease.end_s, key) for key, lease in self._leases.items() if lease.end_s <= now_s)

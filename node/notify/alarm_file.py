@@ -8,7 +8,7 @@ import msgspec
 import structlog
 
 from node.util.files import replace_file
-from node.util.tasks import start_task
+from node.util.tasks import is_pending, start_task
 from node.util.threads import run_in_own_thread
 
 logger = structlog.get_logger()
@@ -44,13 +44,13 @@ class AlarmFile:
         Call this regularly, because only a later call repeats a write that failed or was skipped.
         """
         data = msgspec.json.encode(content, order="deterministic")
-        is_writing = self._task is not None and not self._task.done()
+        is_writing = is_pending(self._task)
         if self._path is not None and not is_writing and msgspec.json.decode(data) != self.content:
             self._task = start_task(self._write(self._path, data), "saves alarms")
 
     async def wait(self) -> None:
         """Wait for the running write, for at most ``WAIT_S``."""
-        if self._task is not None and not self._task.done():
+        if is_pending(self._task):
             await asyncio.wait([self._task], timeout=WAIT_S)
 
     async def _write(self, path: Path, data: bytes) -> None:

@@ -8,7 +8,7 @@ import asyncio
 import contextlib
 import os
 from collections.abc import Coroutine, Iterator
-from typing import Any, NoReturn
+from typing import Any, NoReturn, TypeGuard
 
 import structlog
 
@@ -75,6 +75,11 @@ def start_task(work: Coroutine[Any, Any, None], purpose: str) -> "asyncio.Task[N
     task = asyncio.get_running_loop().create_task(run(), name=purpose)
     task.add_done_callback(lambda _: work.close())  # a task that is cancelled at once never awaits it
     return task
+
+
+def is_pending(task: "asyncio.Future[Any] | None") -> TypeGuard["asyncio.Future[Any]"]:
+    """Return whether a task has been created and has not ended yet."""
+    return task is not None and not task.done()
 
 
 def log_loop_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:

@@ -45,6 +45,7 @@ from node.state.model.command_types import ApiToken, RecordTokenUses
 from node.state.model.token_scopes import Need, zones_of
 from node.state.state import Accepted, UserState
 from node.util.passwords import BYTES_MAX, TOO_LONG, is_password
+from node.util.tasks import is_pending
 from node.util.text import format_seconds
 from raft.proposal import Committed
 
@@ -394,7 +395,7 @@ class TokenUses:
         if time.monotonic() < self._not_before_s.get(name, 0.0):
             return
         self._pending.add(name)
-        if self._task is None or self._task.done():
+        if not is_pending(self._task):
             self._task = asyncio.create_task(self._record_pending())
 
     def close(self) -> None:

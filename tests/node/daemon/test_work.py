@@ -40,6 +40,7 @@ from node.zone.name import from_text
 from node.zone.rrset import TXT, RRset
 from raft.proposal import Committed
 from scripts.bench.support.http_client import HttpConnection
+from tests.support.probe.faulty_servers import eventually
 from tests.support.running_node import running_node
 
 ENTRIES = 4_000
@@ -78,6 +79,7 @@ class CountedNode:
         context = api._context
         self._tracer = None
         self.cluster = context.cluster
+        self.delegations = context.delegations
         self._name = context.node
         self._api_port = api_port
         self._numbers = itertools.count()
@@ -196,6 +198,8 @@ async def count_while_growing(monkeypatch: pytest.MonkeyPatch) -> None:
         for first in range(0, ZONES, 100):
             names = (from_text(f"zone{number}.example") for number in range(first, first + 100))
             await asyncio.gather(*(node.commit(PutZone(name, SETTINGS)) for name in names))
+        # Each zone gets a view only in the next round of the delegation checks.
+        await eventually(lambda: len(node.delegations.views) > ZONES, PATIENCE_S)
         for operation, work in small.items():
             lines_max = work.lines + LINES_TOLERANCE + ZONES * LINES_PER_ZONE_MAX.get(operation, 0)
             await node.assert_work_within(operation, Work(lines_max, math.inf), "the zones")

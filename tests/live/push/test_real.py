@@ -213,6 +213,9 @@ def test_powerdns_api_raises_the_serial_and_notifies(tmp_path: Path, soa_edit_ap
             file.write("primary=yes\nonly-notify=\nxfr-cycle-interval=3600\n")
         server.start()
         try:
+            # PowerDNS also notifies at its start. Before that it notes the serial, which locks its database.
+            notify, primary = secondary.recvfrom(512)
+            secondary.sendto(dns.message.make_response(dns.message.from_wire(notify)).to_wire(), primary)
             client = PowerDnsApi(f"http://127.0.0.1:{server.api_port}", server.api_key)
             added = rrset("www", "A", "192.0.2.1")
             with contextlib.closing(client):

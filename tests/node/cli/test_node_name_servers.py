@@ -127,3 +127,10 @@ def test_delete_warns_once_and_before_its_question(
 def test_move_keeps_dns_at_the_public_address(address: str, is_private: bool) -> None:
     *_, start = node_move._start_steps(node_move.Move(NodeStatus("ns1", raft=f"{PUBLIC}:7300"), address), "sed")
     assert (f"keep {PUBLIC} on the machine" in start.text) == is_private
+
+
+def test_move_adds_no_address_beside_a_wildcard_listener() -> None:
+    """A node that listens on 0.0.0.0:53 would not start if it also had to bind its old address."""
+    move = node_move.Move(NodeStatus("ns1", raft=f"{PUBLIC}:7300"), "10.0.0.1")
+    *_, start = node_move._start_steps(move, "sed")
+    assert f'unless it listens on all addresses, add "{PUBLIC}:53"' in start.text

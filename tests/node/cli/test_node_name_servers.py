@@ -104,6 +104,11 @@ def test_move_says_to_wait_before_the_next_one(monkeypatch: pytest.MonkeyPatch) 
     assert "two more days. Move no other name server" in output
 
 
+def test_move_keeps_the_firewall_open_while_the_old_address_answers(monkeypatch: pytest.MonkeyPatch) -> None:
+    _, output = finish_move(monkeypatch, "11.0.0.2")
+    assert "allowed addresses once ns1 no longer answers DNS there" in output
+
+
 def test_move_says_to_keep_the_address_of_the_only_name_server(run_commands: RunCommands) -> None:
     (result,) = run_commands("node move ns1 127.0.0.9")
     assert "keep DNS answering" in result.out.partition("Stop ns1")[0]

@@ -135,6 +135,14 @@ def test_create_prints_what_the_registrar_needs(run_commands: RunCommands) -> No
     assert "b.example.net needs" not in own.out
 
 
+def test_create_says_to_wait_for_the_domain_of_the_name_servers(run_commands: RunCommands) -> None:
+    first, second = run_commands(
+        "zone create first.com --ns ns1.first.com", "zone create second.com --ns ns1.first.com"
+    )
+    assert "two days" not in first.out
+    assert "wait until first.com has been delegated to this cluster for two days" in second.out
+
+
 def test_create_from_template(run_commands: RunCommands, cluster: FakeCluster) -> None:
     created, again = run_commands(
         "zone create new.example --template example.org",

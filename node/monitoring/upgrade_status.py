@@ -8,6 +8,7 @@ from node.api_types.upgrade import UpgradeNode, UpgradeStatus, UpgradeStep
 from node.monitoring.node_problems import LAG_ENTRIES_MAX
 from node.monitoring.problem_rows import problem_row
 from node.monitoring.replication_problems import find_digest_problems, has_reported_difference
+from node.util.faults import START_WOULD_FAIL
 from node.util.version import VersionKey, version_key
 
 
@@ -90,6 +91,8 @@ def _find_obstacle(nodes: list[NodeStatus], restarted: str = "") -> str:
     if conflict := find_data_conflict(nodes):
         return conflict
     for node in nodes:
+        if any(fault.code == START_WOULD_FAIL for fault in node.faults):
+            return f"{node.name} would not start again"
         if node.name == restarted or node.member_role == "replica":
             continue
         if node.state == "connected":

@@ -24,6 +24,8 @@ ANSWERS_OUTDATED = "answers_outdated"
 """The code of the leader's fault about another node. Its subject is that node, and its text begins with that name."""
 NOT_RESOLVING = "not_resolving"
 """The code for zones that a node's resolver cannot resolve. One node's word is enough for an alarm."""
+START_WOULD_FAIL = "start_would_fail"
+"""The code for a running node whose files would stop its next start."""
 
 FaultSeverity = Literal["critical", "warning", "note"]
 _SEVERITIES = ("critical", "warning", "note")

@@ -9,12 +9,14 @@ from node.state.model.command import (
     BatchCommand,
     CastVotes,
     ChangeZone,
+    CommitImport,
     DeleteZone,
     HealthVote,
     PutService,
     PutZone,
+    StageImport,
 )
-from node.state.model.command_types import PutRRset
+from node.state.model.command_types import DeleteRRset, PutRRset
 from node.state.state import Refused
 from node.zone.name import from_text
 from node.zone.rrset import MX, make_rrset
@@ -60,3 +62,14 @@ def test_undo_of_an_address_keeps_a_later_ttl(cluster: MemoryCluster) -> None:
     undo(cluster, index)
     expected = rrset("host", "A", "192.0.2.1", ttl=5)
     assert cluster.state.zones[ZONE].get(expected.name, expected.type) == expected
+
+
+def test_undo_of_an_import_in_parts_brings_back_a_deleted_record(cluster: MemoryCluster) -> None:
+    host = rrset("host", "A", "192.0.2.1")
+    cluster.do(ChangeZone(ZONE, (PutRRset(host),)))
+    cluster.do(StageImport("i", ZONE, 0, (DeleteRRset(host.name, host.type),)))
+    index = cluster.do(CommitImport(ZONE, "i", 1)).result.index
+    assert cluster.state.zones[ZONE].get(host.name, host.type) is None
+
+    undo(cluster, index)
+    assert cluster.state.zones[ZONE].get(host.name, host.type) == host

@@ -14,6 +14,7 @@ from node.config.errors import ConfigError, Diagnostic, Findings, did_you_mean, 
 from node.config.schema import Root
 from node.config.toml import Path as KeyPath
 from node.util import validation
+from node.util.cancellation import until_cancelled
 from node.util.validation import DocumentErrors, Model
 
 FILE_BYTES_MAX = 16 * 1024 * 1024
@@ -148,7 +149,8 @@ class ConfigDraft(Findings):
             tables = getattr(tables, key)
         # Invalid tables are missing from the list, so positions in it are not those in the file.
         paths = ((*section, number) for number in itertools.count())
-        yield from zip((path for path in paths if path not in self._dropped), tables, strict=False)
+        valid_paths = (path for path in paths if path not in self._dropped)
+        yield from until_cancelled(zip(valid_paths, tables, strict=False))
 
     def check_unique(self, message: str, *section: str, key: str = "name") -> None:
         """Add an error at each repeated value of a key; empty values do not count."""

@@ -41,6 +41,7 @@ class NeedsThread(BaseException):
 class _ThreadState(threading.local):
     cancelled: threading.Event | None = None
     slice_began_s = 0.0
+    pause_s = PAUSE_S
     ends_s = 0.0
     """The deadline, by ``time.perf_counter`` for brief work and otherwise by ``time.thread_time``."""
     is_brief = False
@@ -66,9 +67,13 @@ def urgent_work() -> Iterator[None]:
         _urgent_threads.discard(thread_id)
 
 
-def start_work(cancelled: threading.Event | None) -> None:
-    """Let ``raise_if_cancelled`` raise in this thread once the event is set. With None, it only pauses."""
+def start_work(cancelled: threading.Event | None, pause_s: float = PAUSE_S) -> None:
+    """Let ``raise_if_cancelled`` raise in this thread once the event is set. With None, it only pauses.
+
+    The thread sleeps for ``pause_s`` seconds after each ``SLICE_S`` of work.
+    """
     _thread.cancelled = cancelled or _NEVER
+    _thread.pause_s = pause_s
     _thread.slice_began_s = time.perf_counter()
     _thread.ends_s = inf if cancelled is None else time.thread_time() + WORK_S_MAX
 
@@ -115,7 +120,7 @@ def raise_if_cancelled() -> None:
     if time.thread_time() > _thread.ends_s:
         raise TimeLimitExceeded
     # Sleeping releases the GIL at once; a waiting thread would otherwise have to force a switch.
-    time.sleep(PAUSE_S)
+    time.sleep(_thread.pause_s)
     for _ in range(URGENT_PAUSES_MAX):
         if not _urgent_threads:
             break

@@ -91,8 +91,6 @@ def _find_obstacle(nodes: list[NodeStatus], restarted: str = "") -> str:
     if conflict := find_data_conflict(nodes):
         return conflict
     for node in nodes:
-        if any(fault.code == START_WOULD_FAIL for fault in node.faults):
-            return f"{node.name} would not start again"
         if node.name == restarted or node.member_role == "replica":
             continue
         if node.state == "connected":
@@ -107,6 +105,8 @@ def _find_obstacle(nodes: list[NodeStatus], restarted: str = "") -> str:
 
 
 def _restart_effect(nodes: list[NodeStatus], restarted: NodeStatus) -> str:
+    if any(fault.code == START_WOULD_FAIL for fault in restarted.faults):
+        return "first correct its files, because it would not start again (see qdns status)"
     voters = sum(node.member_role == "voter" for node in nodes)
     if restarted.member_role == "voter" and voters < 3:
         return "changes and failover pause while it restarts"

@@ -148,7 +148,7 @@ class ConfigDraft(Findings):
         for key in section:
             tables = getattr(tables, key)
         # Invalid tables are missing from the list, so positions in it are not those in the file.
-        paths = ((*section, number) for number in itertools.count())
+        paths: Iterator[KeyPath] = ((*section, number) for number in itertools.count())
         valid_paths = (path for path in paths if path not in self._dropped)
         yield from until_cancelled(zip(valid_paths, tables, strict=False))
 

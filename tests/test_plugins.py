@@ -70,6 +70,28 @@ def test_only_a_leaked_memory_file_fails(kind: str, tmp_path: Path) -> None:
     assert (kind == "leaked") == (done.returncode != 0)
 
 
+@pytest.mark.release
+def test_threads_of_the_program_are_traced(tmp_path: Path) -> None:
+    """The file ``tracer.py`` does what coverage.py does before the tests start."""
+    (tmp_path / "tracer.py").write_text(
+        "import threading\n"
+        "called = set()\n"
+        "threading.settrace(lambda frame, *_: called.add(frame.f_code.co_name))\n"
+    )
+    (tmp_path / "test_it.py").write_text(
+        "import threading, tracer\n"
+        "from node.util.threads import start_thread\n"
+        "def test_it():\n"
+        "    done = threading.Event()\n"
+        "    def work(): done.set()\n"
+        "    start_thread(work)\n"
+        "    assert done.wait(30)\n"
+        "    assert 'work' in tracer.called\n"
+    )
+    done = run_pytest("traced_threads", tmp_path, "-p", "tracer")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 def test_slow_tests_are_those_beyond_the_share() -> None:
     assert select_slow({"c": 10.0, "b": 5.0, "a": 84.0, "d": 1.0}) == ["a", "c"]
 

@@ -26,7 +26,7 @@ from node.state.model.command_types import DeleteRRset, Prerequisite, PutRRset, 
 from node.state.state import Accepted, Refused
 from node.zone.name import Name, from_text
 from node.zone.rrset import AAAA, A, make_rrset
-from tests.support.state.machine import SETTINGS, WWW, ZONE, MemoryCluster, service
+from tests.support.state.machine import SETTINGS, WWW, ZONE, MemoryCluster, seeded, service
 
 IP1, IP2, IP3 = (bytes((192, 0, 2, each)) for each in (1, 2, 3))
 
@@ -191,10 +191,14 @@ def test_ipv4_mapped_address_is_refused(cluster: MemoryCluster) -> None:
         assert "write 192.0.2.1" in result.detail
 
 
-def test_cost_of_vote_is_linear(cluster: MemoryCluster) -> None:
-    addresses = [f"10.0.0.{each}" for each in range(256)]
+def count_calls_of_vote(endpoint_count: int) -> int:
+    """Return the number of function calls for one vote on a service of this size."""
+    cluster = seeded()
+    addresses = [f"10.0.0.{number}" for number in range(endpoint_count)]
     cluster.do(DeleteService(WWW))
     cluster.do(PutService(service(*addresses)))
+    # The first vote of a process also fills caches, which would count as its cost.
+    cluster.do(cast("ns1", addresses[1], up=False))
     calls = 0
 
     def count(_frame: FrameType, event: str, _argument: object) -> None:
@@ -203,10 +207,17 @@ def test_cost_of_vote_is_linear(cluster: MemoryCluster) -> None:
 
     sys.setprofile(count)
     try:
-        cluster.do(cast("ns1", addresses[0], up=False))
+        result = cluster.do(cast("ns1", addresses[0], up=False)).result
     finally:
         sys.setprofile(None)
-    assert calls < 40 * len(addresses)
+    assert isinstance(result, Accepted)
+    assert result.changed
+    return calls
+
+
+def test_cost_of_vote_is_linear() -> None:
+    """Eight times the endpoints cost at most eight times the calls, because a part of the cost is fixed."""
+    assert count_calls_of_vote(256) <= 8 * count_calls_of_vote(32)
 
 
 @pytest.mark.parametrize("bad", [b"", b"\x05ab", b"\x03WWW\x00", b"\x00\x00", b"\xff" * 300])

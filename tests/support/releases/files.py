@@ -216,5 +216,7 @@ class Release:
 
 
 def iter_releases() -> Iterator[Release]:
-    for path in sorted(RELEASES.glob("*/release.json")):
-        yield Release(path.parent, **json.loads(path.read_text()))
+    """Yield the oldest release first. The names do not give that order: 1.0.0rc12 sorts before 1.0.0rc7."""
+    paths = sorted(RELEASES.glob("*/release.json"))
+    releases = [Release(path.parent, **json.loads(path.read_text())) for path in paths]
+    yield from sorted(releases, key=lambda release: release.format)

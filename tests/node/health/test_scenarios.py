@@ -43,6 +43,7 @@ from node.state.state import Refused, ServiceState
 from node.util.field_types import typed_duration
 from node.zone.name import from_text, to_text
 from node.zone.rrset import AAAA, A
+from tests.support.documents import ROOT, blocks
 from tests.support.state.strategies import WWW, ZONE, TimedState, endpoint_keys
 
 SCENARIOS = sorted((Path(__file__).parent / "scenarios").glob("*.txt"))
@@ -227,7 +228,17 @@ class Player(TimedState):
 
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)
 def test_scenario(path: Path) -> None:
-    first, *lines = path.read_text("utf-8").splitlines()
+    play_scenario(path.name, path.read_text("utf-8"))
+
+
+def test_scenario_of_the_documentation() -> None:
+    page = ROOT / "docs/development/simulations.md"
+    (scenario,) = blocks(page, "text", heading="Scenarios of the health rules")
+    play_scenario(page.name, scenario)
+
+
+def play_scenario(name: str, text: str) -> None:
+    first, *lines = text.splitlines()
     assert first.startswith("# ")
     player = Player()
     for number, line in enumerate(lines, 2):
@@ -237,5 +248,5 @@ def test_scenario(path: Path) -> None:
         try:
             player.play(words)
         except AssertionError as error:
-            raise AssertionError(f"{path.name}:{number}: {line}: {error}") from None
+            raise AssertionError(f"{name}:{number}: {line}: {error}") from None
     assert to_text(WWW) == to_text(player.known.service.fqdn)

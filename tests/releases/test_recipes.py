@@ -35,6 +35,8 @@ def run_python(folder: Path, *arguments: str, exit_code: int = 0) -> str:
 def test_recipes_make_a_compatible_version(tmp_path: Path) -> None:
     copy_as_next_version(tmp_path)
     recipes.add_setting(tmp_path)
+    recipes.add_endpoint_setting(tmp_path)
+    recipes.add_check_option(tmp_path)
     recipes.add_kind(tmp_path)
     new_key = f'    is_strict: Annotated[bool, Key("an encrypted key", since={recipes.NEXT_FORMAT})] = False\n'
     edit(tmp_path / "node/config/schema.py", r"^class TsigTable\(.*\n.*\n\n", rf"\g<0>{new_key}")
@@ -60,7 +62,13 @@ def test_recipes_make_a_compatible_version(tmp_path: Path) -> None:
 
 @pytest.mark.release
 @pytest.mark.parametrize(
-    ("recipe", "named"), [(recipes.add_setting, "warm_up_ms"), (recipes.add_kind, "kind label")]
+    ("recipe", "named"),
+    [
+        (recipes.add_setting, "warm_up_ms"),
+        (recipes.add_endpoint_setting, "rack"),
+        (recipes.add_check_option, "max_redirects"),
+        (recipes.add_kind, "kind label"),
+    ],
 )
 def test_forgotten_since_fails_the_guard(recipe: Callable[..., None], named: str, tmp_path: Path) -> None:
     copy_as_next_version(tmp_path)

@@ -121,6 +121,16 @@ def check_api() -> None:
             "warm_up",
             "10s",
         ),
+        "/v1/services/rack.example.org": (
+            {"healthcheck": "tcp://{}:22"},
+            "endpoints",
+            [{"address": "192.0.2.1", "rack": "r1"}],
+        ),
+        "/v1/services/check.example.org": (
+            {"endpoints": ["192.0.2.1"]},
+            "healthcheck",
+            {"url": "http://{}:80/", "max_redirects": 2},
+        ),
         "/v1/tsig/key": (key, "is_strict", True),
     }
     assert api.call("PUT", "/v1/tsig/plain", json=key | {"is_strict": False}).is_success
@@ -136,6 +146,8 @@ def check_api() -> None:
         assert response.is_success, response.text
     assert api.get("/v1/labels/shop").json()["colour"] == "red"
     assert '"warm_up":"10s"' in api.get("/v1/services/shop.example.org").text.replace(" ", "")
+    assert api.get("/v1/services/rack.example.org").json()["endpoints"][0]["rack"] == "r1"
+    assert api.get("/v1/services/check.example.org").json()["definition"]["healthcheck"]["max_redirects"] == 2
     check_setting_is_shown(cluster)
 
 

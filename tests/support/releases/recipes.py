@@ -43,6 +43,21 @@ def add_setting(folder: Path, *, has_since: bool = True) -> None:
     _add_field(_file(folder, text.partition("Add a field to")[2]), "Service", _code(text, has_since=has_since))
 
 
+def add_endpoint_setting(folder: Path, *, has_since: bool = True) -> None:
+    """Add the key ``rack`` to endpoints."""
+    _, spec, row = re.split(r"\n\d\. ", _section("Example: a new setting of an endpoint"))
+    for step in (spec, row):
+        _add_field(_file(folder, step), _spans(step)[0], _code(step, has_since=has_since))
+
+
+def add_check_option(folder: Path, *, has_since: bool = True) -> None:
+    """Add the key ``max_redirects`` to HTTP checks."""
+    _, spec, types = re.split(r"\n\d\. ", _section("Example: a new option of a health check"))
+    _add_field(_file(folder, spec), _spans(spec)[0], _code(spec, has_since=has_since))
+    option, _, options, *_ = _spans(types)
+    edit(_file(folder, spec), rf"^{options} = \(\n", rf"\g<0>    {option},\n")
+
+
 def add_kind(folder: Path, *, has_since: bool = True) -> None:
     """Add labels."""
     _, struct, kind, routes, commands, listing, example = re.split(r"\n\d\. ", _kind_section())

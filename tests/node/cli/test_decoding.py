@@ -113,7 +113,11 @@ def test_rows_name_only_keys_of_their_spec(row: Any, status: Any, spec: Any) -> 
 
 
 def test_endpoint_row_has_all_keys_of_an_endpoint() -> None:
-    assert set(keys_of(Endpoint)) <= set(EndpointRow.__struct_fields__)
+    """Other responses get the keys of their spec from ``to_data``, so only this row repeats them all."""
+    missing = [name for name in keys_of(Endpoint) if name not in EndpointRow.__struct_fields__]
+    assert not missing, (
+        f"add {', '.join(missing)} to EndpointRow, with a default; see docs/development/recipes.md"
+    )
 
 
 def test_structs_import_little() -> None:

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from node.health.selection import SERVICE_TYPES
 from node.state import snapshot
 from node.state.apply.push_targets import TARGET
+from node.state.backup import iter_pieces
 from node.state.changes import comparison
 from node.state.machine import apply
 from node.state.model.command import (
@@ -15,9 +16,11 @@ from node.state.model.command import (
     ChangeZone,
     ClearVotes,
     Command,
+    CommitImport,
     DeleteService,
     HealthVote,
     PutZone,
+    StageImport,
 )
 from node.state.model.command_types import PutRRset, Target
 from node.state.snapshot import BadState, digest, dump, load
@@ -25,6 +28,7 @@ from node.state.state import State, has_publisher
 from node.zone.name import from_text
 from node.zone.rrset import RRSIG, SOA, TXT, A, RRset
 from raft.formats import FORMAT
+from tests.support.state.commands import accept
 from tests.support.state.machine import COMMANDS, SETTINGS, WWW, ZONE, rrset, seeded
 from tests.support.state.restore import restore
 
@@ -146,6 +150,8 @@ def test_damaged_snapshots_are_rejected() -> None:
         pieces[:-1],
         pieces[1:],
         [pieces[0], *pieces],
+        [pieces[0], *pieces[2:]],
+        [*pieces[:-1], pieces[-1].replace(b"end", b"and", 1)],
         [*pieces, pieces[-1]],
         [msgspec.msgpack.encode(["format", 99]), *pieces[1:]],
         [pieces[0], b"\xff", *pieces[1:]],
@@ -155,6 +161,26 @@ def test_damaged_snapshots_are_rejected() -> None:
     for each in damaged:
         with pytest.raises(BadState):
             load(each)
+
+
+def test_import_in_parts_goes_on_after_a_restart() -> None:
+    cluster = seeded()
+    staged = rrset("new", "A", "192.0.2.7")
+    accept(cluster, StageImport("import", ZONE, 0, (PutRRset(staged),)))
+    cluster.state = load(dump(cluster.state, is_sorted=False))
+    assert cluster.state.zones[ZONE].get(staged.name, A) is None
+    accept(cluster, CommitImport(ZONE, "import", 1))
+    assert cluster.state.zones[ZONE].get(staged.name, A) == staged
+
+
+def test_few_large_rows_are_split_into_pieces() -> None:
+    """A backup is read one piece at a time, and a piece that is too large counts as damage."""
+    cluster = seeded()
+    strings = (b"\xf9" + bytes(249)) * 240
+    for number in range(40):
+        large = RRset(from_text(f"t{number}", ZONE), TXT, 60, (strings,))
+        accept(cluster, ChangeZone(ZONE, (PutRRset(large),)))
+    assert max(map(len, iter_pieces(cluster.state))) < 2 * 1024 * 1024
 
 
 def test_digest_of_different_states() -> None:

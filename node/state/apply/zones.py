@@ -121,6 +121,7 @@ def _nsec3_owner_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused 
         charge(20)
         rrsets = {rrset.type: rrset for rrset in (zone.node(name) or NO_NODE).rrsets} | changes
         size = len(msgspec.msgpack.encode(list(rrsets.values())))
+        # Deletions alone always pass: signing can give an NSEC3 to a name that already has large records.
         if size > NSEC3_OWNER_BYTES_MAX and rrsets.get(NSEC3) is not None and any(changes.values()):
             limit = f"a name with an NSEC3 can have {NSEC3_OWNER_BYTES_MAX} bytes of records, not {size}"
             return draft.refused("invalid", f"{to_text(name)}: {limit}")

@@ -131,6 +131,17 @@ def test_refusals(aliased: MemoryCluster, command: ChangeZone, reason: str) -> N
     assert reason in refusal(aliased, command)
 
 
+def test_an_alias_that_is_written_again_cannot_get_an_address(aliased: MemoryCluster) -> None:
+    assert "cannot have an ALIAS beside A" in refusal(aliased, change(PutRRset(TO_LB), PutRRset(STATIC)))
+
+
+def test_one_change_disables_an_alias_and_delegates_its_name(aliased: MemoryCluster) -> None:
+    servers = rrset("shop", "NS", "ns.example.net.")
+    accept(aliased, change(PutRRset(replace(TO_LB, disabled=True)), PutRRset(servers)))
+    assert aliased.state.zones[ZONE].get(SHOP, servers.type) == servers
+    assert addresses(aliased) == []
+
+
 def test_deleting_an_alias_never_deletes_a_service(cluster: MemoryCluster) -> None:
     accept(cluster, change(DeleteRRset(WWW, ALIAS)))
     assert WWW in cluster.state.services
@@ -315,6 +326,14 @@ def test_promotion_disables_an_alias_that_cannot_work(
     assert not cluster.state.aliases
     (event,) = [event for event in applied.changed.events if event.kind == "zone.aliases_disabled"]
     assert "shop.example.org" in event_text(event)
+
+
+def test_a_secondary_zone_keeps_the_address_beside_a_deleted_alias(cluster: MemoryCluster) -> None:
+    transfer(cluster, TO_LB, STATIC)
+    index = cluster.state.secondary_zones[ZONE].index
+    accept(cluster, FinishRefresh(ZONE, index, 7, 8, (DeleteRRset(SHOP, ALIAS),)))
+    assert cluster.state.zones[ZONE].get(SHOP, ALIAS) is None
+    assert addresses(cluster) == ["192.0.2.80"]
 
 
 def test_a_loop_does_not_prevent_promotion(cluster: MemoryCluster) -> None:

@@ -21,7 +21,7 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import PutRRset, Row, SignZone, Target
 from node.zone.catalog import Catalog, iter_members, new_owner
-from node.zone.name import from_text
+from node.zone.name import ROOT, Name, from_text
 from node.zone.rrset import TXT
 from tests.support.state.commands import ONE, SHOP, TWO, accept, refusal, restored, undo_last
 from tests.support.state.examples import _ZONE_KEY, KEYRING
@@ -66,6 +66,7 @@ def test_a_zone_that_is_created_again_has_another_label(cluster: MemoryCluster) 
     after = members_of(cluster.state, ONE)
     assert after[ZONE] == before[ZONE]
     assert after[SHOP] != before[SHOP]
+    assert (SHOP, before[SHOP]) not in iter_members(cluster.state.zones[ONE])
 
 
 def test_a_moved_zone_keeps_its_label(cluster: MemoryCluster) -> None:
@@ -75,8 +76,35 @@ def test_a_moved_zone_keeps_its_label(cluster: MemoryCluster) -> None:
     accept(cluster, BatchCommand((CATALOG.put(Catalog(TWO, ("shop.*",))), rest)))
     assert members_of(cluster.state, TWO) == {SHOP: label}
     assert new_owner(cluster.state.zones[ONE], label) == TWO
+    assert list(members_of(cluster.state, ONE)) == [ZONE]
+    accept(cluster, CATALOG.put(Catalog(TWO, ("shop.*", "*.test"))))
+    assert new_owner(cluster.state.zones[ONE], label) == TWO
     accept(cluster, rest)  # the old catalog lists the moved zone until that catalog is put again
     assert list(dict(iter_members(cluster.state.zones[ONE]))) == [ZONE]
+
+
+@pytest.mark.parametrize(("old", "new"), [(ONE, TWO), (TWO, ONE)])
+def test_a_move_changes_the_old_catalog_first(cluster: MemoryCluster, old: Name, new: Name) -> None:
+    """A secondary ignores a member of the new catalog while the old one still owns it (RFC 9432 section 5.2)."""
+    accept(cluster, PutZone(SHOP, SETTINGS), CATALOG.put(Catalog(old, ("*",))))
+    accept(cluster, CATALOG.put(Catalog(new, ("*.test",)), force=True))
+    move = (CATALOG.put(Catalog(new, ("shop.*",))), CATALOG.put(Catalog(old, ("*", "!shop.*"))))
+    assert cluster.do(BatchCommand(move)).changed.zones == (old, new)
+
+
+def test_a_catalog_of_all_zones_needs_no_force_in_an_empty_cluster() -> None:
+    cluster = MemoryCluster()
+    accept(cluster, CATALOG.put(ALL))
+    assert members_of(cluster.state, ONE) == {}
+    accept(cluster, CATALOG.delete(ONE))
+    assert ONE not in cluster.state.zones
+
+
+def test_deleted_zones_do_not_count_as_removed_by_the_patterns() -> None:
+    cluster = MemoryCluster()
+    accept(cluster, PutZone(SHOP, SETTINGS), CATALOG.put(ALL))
+    accept(cluster, BatchCommand((DeleteZone(SHOP), CATALOG.put(Catalog(ONE, ("*.test",))))))
+    assert members_of(cluster.state, ONE) == {}
 
 
 _WRITE = ChangeZone(ONE, (PutRRset(rrset("a.one.invalid.", "TXT", "a")),))
@@ -86,6 +114,7 @@ _WRITE = ChangeZone(ONE, (PutRRset(rrset("a.one.invalid.", "TXT", "a")),))
     ("command", "words"),
     [
         (CATALOG.put(Catalog(TWO, ("two.invalid",))), "its own member"),
+        (CATALOG.put(Catalog(ROOT, ("*.test",)), force=True), "the name of a catalog must have 1 to"),
         (CATALOG.put(Catalog(WWW, ("*",))), "the service www"),
         (CATALOG.put(Catalog(TWO, ("*.org",))), "would be in the catalogs one.invalid and two.invalid"),
         (CATALOG.put(Catalog(ZONE, ("*",))), "is already a zone"),

@@ -112,6 +112,22 @@ def test_evicted_request_is_stale(monkeypatch: pytest.MonkeyPatch) -> None:
     assert isinstance(do(state, put("192.0.2.9"), request_id("k", since=1)).result, Accepted)
 
 
+def test_kept_result_is_returned_after_others_were_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(deduplication, "NODE_REQUESTS_MAX", 1)
+    evicted = do(seeded().state, put("192.0.2.1"), request_id(1))
+    kept = do(evicted.state, put("192.0.2.2"), request_id(2))
+    assert kept.state.node_requests.forgotten_index == evicted.result.index
+    assert do(kept.state, put("192.0.2.2"), request_id(2)).result == kept.result
+
+
+def test_keys_of_all_clients_together_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(deduplication, "ALL_CLIENT_REQUESTS_MAX", 3)
+    state = seeded().state
+    for client, key in (("busy", "a"), ("quiet", "b"), ("busy", "c"), ("new", "d")):
+        state = do(state, put("192.0.2.1"), RequestId(client, key, b"one", state.index)).state
+    assert set(state.client_requests.numbers) == {("quiet", "b"), ("busy", "c"), ("new", "d")}
+
+
 def test_damaged_results_in_snapshot_are_rejected() -> None:
     state = do(seeded().state, put("192.0.2.1"), request_id("the key")).state
     pieces = list(dump(state))

@@ -223,6 +223,15 @@ def test_commit_cannot_add_cname_at_new_service(cluster: MemoryCluster) -> None:
     assert "CNAME beside A" in refusal(cluster.do(CommitImport(ZONE, "i", 1)).result)[1]
 
 
+def test_failover_hides_no_cname_at_a_new_service(cluster: MemoryCluster) -> None:
+    """The commit takes over the addresses of the ALIAS and of the service, and must check both names."""
+    accept(cluster, put(rrset("a", "ALIAS", "www")), stage(0, rrset("x", "CNAME", "y")))
+    accept(cluster, PutService(service("192.0.2.9", fqdn=from_text("x", ZONE))))
+    fail_over(cluster)
+    assert len(cluster.addresses(A, from_text("a", ZONE))) == 2
+    assert "CNAME beside A" in refusal(cluster.do(CommitImport(ZONE, "i", 1)).result)[1]
+
+
 def test_parts_are_validated(cluster: MemoryCluster) -> None:
     for change, fragment in (
         (PutRRset(rrset("www", "A", "192.0.2.99")), "belongs to the service"),

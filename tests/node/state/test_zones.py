@@ -7,21 +7,52 @@ import msgspec
 import pytest
 
 from node.health.service import Endpoint
+from node.state.apply.secondary_zones import SECONDARY_ZONE
+from node.state.machine import apply_entry
 from node.state.model.command import (
     ChangeZone,
+    Command,
     DeleteService,
     DeleteZone,
+    Entry,
     Member,
     PutEndpoint,
     PutService,
     PutZone,
     Seed,
+    SetZoneMetadata,
 )
-from node.state.model.command_types import AddRdatas, DeleteRRset, Prerequisite, PutRRset, RemoveRdatas
+from node.state.model.command_types import (
+    AddRdatas,
+    DeleteRRset,
+    LeaseRequest,
+    Prerequisite,
+    PutRRset,
+    RemoveRdatas,
+    SignZone,
+)
+from node.state.model.secondary_types import FinishRefresh, PromoteZone, SecondaryZone
 from node.state.state import Accepted, Refused
-from node.zone.name import from_text
-from node.zone.rrset import ANY, CNAME, MX, NS, SOA, A, RRset, make_rrset
+from node.zone.lease import LeaseKey
+from node.zone.name import Name, from_text
+from node.zone.rrset import (
+    ANY,
+    CNAME,
+    DS,
+    MX,
+    NS,
+    NSEC3,
+    SOA,
+    TXT,
+    A,
+    RRset,
+    WrittenComment,
+    WrittenForm,
+    make_rrset,
+)
+from tests.support.state.commands import accept, refusal
 from tests.support.state.machine import SETTINGS, WWW, ZONE, MemoryCluster, rrset, service
+from tests.support.state.signing import KEY, KEYRING, TIME_S
 
 
 def put(*rrsets: object) -> ChangeZone:
@@ -334,3 +365,236 @@ def test_largest_change_is_accepted(cluster: MemoryCluster) -> None:
     assert isinstance(applied.result, Accepted)
     assert set(names) == {name for _, name in applied.changed.names} - {ZONE}
     assert cluster.state.zones[ZONE].history == ()
+
+
+SUB = from_text("sub", ZONE)
+SUB_NS = rrset("sub", "NS", "ns.example.net.")
+SUB_DS = rrset("sub", "DS", "1 13 2 " + "ab" * 32)
+SUB_A = rrset("sub", "A", "192.0.2.1")
+PRIVATE_TYPE = 65_280
+
+
+def stored(cluster: MemoryCluster, record: RRset) -> RRset | None:
+    """Return what example.org has with the name and type of this RRset."""
+    return cluster.state.zones[ZONE].get(record.name, record.type)
+
+
+def refused(cluster: MemoryCluster, command: Command) -> Refused:
+    result = cluster.do(command).result
+    assert isinstance(result, Refused)
+    return result
+
+
+def secondary_with(zone: Name, *rrsets: RRset) -> MemoryCluster:
+    """Return a cluster that has transferred a zone with these records."""
+    cluster = MemoryCluster(KEYRING)
+    accept(cluster, SECONDARY_ZONE.put(SecondaryZone(zone, ("192.0.2.53:53",))))
+    accept(cluster, FinishRefresh(zone, cluster.state.index, 1, 7, tuple(map(PutRRset, rrsets))))
+    return cluster
+
+
+@pytest.mark.parametrize(
+    "record",
+    [
+        rrset("www", "DNAME", "example.net."),
+        msgspec.structs.replace(rrset("www", "NS", "ns.example.net."), disabled=True),
+        msgspec.structs.replace(SUB_DS, disabled=True),
+        msgspec.structs.replace(rrset("sub", "HTTPS", "1 example.net. ipv4hint=auto"), type=PRIVATE_TYPE),
+    ],
+    ids=[
+        "DNAME at a service",
+        "disabled NS at a service",
+        "disabled DS without NS",
+        "unknown type with the bytes of an automatic hint",
+    ],
+)
+def test_record_without_effect_on_others_is_accepted(cluster: MemoryCluster, record: RRset) -> None:
+    """A DNAME leaves its own name alone (RFC 6672 section 2.3), and unknown data is opaque (RFC 3597 section 3)."""
+    accept(cluster, put(record))
+    assert stored(cluster, record) == record
+    assert len(cluster.addresses()) == 3
+
+
+@pytest.mark.parametrize(
+    ("command", "code", "fragment"),
+    [
+        (PutZone(ZONE, SETTINGS, (RRset(ZONE, SOA, 60, ()),)), "invalid", "cannot be empty"),
+        (PutZone(ZONE, SETTINGS, (SUB_A, rrset("sub", "CNAME", "a"))), "conflict", "CNAME beside A"),
+        (PutZone(ZONE, SETTINGS, if_index=7), "precondition", "does not exist"),
+        (
+            ChangeZone(ZONE, (), create=msgspec.structs.replace(SETTINGS, nameservers=())),
+            "invalid",
+            "at least one name server",
+        ),
+    ],
+)
+def test_refused_new_zones(command: Command, code: str, fragment: str) -> None:
+    result = refused(MemoryCluster(), command)
+    assert result.code == code
+    assert fragment in result.detail
+
+
+@pytest.mark.parametrize(("writable", "code"), [((WWW,), "forbidden"), ((WWW, ZONE), "conflict")])
+def test_new_zone_over_a_service_is_forbidden_only_without_rights_to_the_parent(
+    cluster: MemoryCluster, writable: tuple[Name, ...], code: str
+) -> None:
+    entry = Entry(PutZone(WWW, SETTINGS), 0, writable_zones=writable)
+    result = apply_entry(cluster.state, cluster.state.index + 1, entry).result
+    assert isinstance(result, Refused)
+    assert result.code == code
+
+
+def test_zone_with_an_asterisk_as_first_label_can_change_its_name_servers(cluster: MemoryCluster) -> None:
+    """RFC 4592 section 4.1."""
+    servers = rrset("*.example.net.", "NS", "ns.example.com.")
+    accept(cluster, PutZone(servers.name, SETTINGS), ChangeZone(servers.name, (PutRRset(servers),)))
+    assert cluster.state.zones[servers.name].get(servers.name, NS) == servers
+
+
+def test_name_has_at_most_100_types(cluster: MemoryCluster) -> None:
+    records = [make_rrset(SUB, PRIVATE_TYPE + number, 60, [b"x"]) for number in range(101)]
+    assert "at most 100 types" in refusal(cluster, put(*records))
+    first, *others, last = records
+    accept(cluster, put(first, *others))
+    assert "at most 100 types" in refusal(cluster, put(last))
+    accept(cluster, ChangeZone(ZONE, (DeleteRRset(SUB, first.type), PutRRset(last))))
+    assert stored(cluster, last) == last
+
+
+def large_text(name: Name) -> RRset:
+    """Return a TXT record of 10,240 bytes."""
+    return make_rrset(name, TXT, 60, [(b"\xff" + b"x" * 255) * 40])
+
+
+def test_name_that_loses_its_nsec3_can_get_large_records(cluster: MemoryCluster) -> None:
+    label = "0" * 32
+    nsec3 = rrset(label, "NSEC3", f"1 0 0 - {label} A")
+    text = large_text(nsec3.name)
+    accept(cluster, ChangeZone(ZONE, (PutRRset(nsec3),), serial=2))
+    assert "8192 bytes" in refusal(cluster, put(text))
+    accept(cluster, ChangeZone(ZONE, (DeleteRRset(nsec3.name, NSEC3), PutRRset(text))))
+    assert stored(cluster, text) == text
+
+
+def test_zone_whose_only_nsec3_is_disabled_takes_large_records_beside_it(cluster: MemoryCluster) -> None:
+    """The name shares no block with others, also if the change has a delegation and so gets further checks."""
+    label = "0" * 32
+    nsec3 = msgspec.structs.replace(rrset(label, "NSEC3", f"1 0 0 - {label} A"), disabled=True)
+    text = large_text(nsec3.name)
+    accept(cluster, ChangeZone(ZONE, (PutRRset(nsec3),), serial=2), put(text, SUB_NS))
+    assert stored(cluster, text) == text
+
+
+def test_records_can_be_deleted_from_a_large_name_that_signing_gave_an_nsec3() -> None:
+    owner = from_text("8um1kjcjmofvvmq7cb0op7jt39lg8r9j", ZONE)  # the hash of example.org
+    address = msgspec.structs.replace(SUB_A, name=owner)
+    cluster = MemoryCluster(KEYRING)
+    accept(cluster, PutZone(ZONE, SETTINGS, (large_text(owner), address)))
+    accept(cluster, SignZone(ZONE, KEY, TIME_S, nsec3=True))
+    assert cluster.state.zones[ZONE].get(owner, NSEC3) is not None
+    accept(cluster, ChangeZone(ZONE, (DeleteRRset(owner, A),)))
+    assert stored(cluster, address) is None
+
+
+def test_refusal_of_a_ds_says_what_to_do(cluster: MemoryCluster) -> None:
+    assert "add the NS records first" in refused(cluster, put(SUB_DS)).hint
+    accept(cluster, put(SUB_NS, SUB_DS), PutZone(SUB, SETTINGS))
+    assert "remove sub.example.org. DS" in refused(cluster, ChangeZone(ZONE, (DeleteRRset(SUB, NS),))).hint
+    assert "--zone example.org" in refused(cluster, ChangeZone(SUB, (PutRRset(SUB_DS),))).hint
+
+
+def test_ds_without_ns_from_a_former_primary_does_not_block_other_records() -> None:
+    cluster = secondary_with(ZONE, SUB_DS)
+    accept(cluster, PromoteZone(ZONE), put(SUB_A, rrset("other", "NS", "ns.example.net.")))
+    assert stored(cluster, SUB_A) == SUB_A
+    assert stored(cluster, SUB_DS) == SUB_DS
+
+
+def test_deleting_a_signed_zone_leaves_its_ds_in_a_secondary_parent() -> None:
+    parent = from_text("org")
+    ds = msgspec.structs.replace(SUB_DS, name=ZONE)
+    cluster = secondary_with(parent, rrset("@", "NS", "ns.example.net."), ds)
+    accept(cluster, PutZone(ZONE, SETTINGS), SignZone(ZONE, KEY, TIME_S), DeleteZone(ZONE))
+    assert ZONE not in cluster.state.zones
+    assert cluster.state.zones[parent].get(ZONE, DS) == ds
+
+
+def test_glue_can_have_the_name_of_a_service_in_the_child_zone(cluster: MemoryCluster) -> None:
+    glue = rrset("ns.sub", "A", "192.0.2.53")
+    server = msgspec.structs.replace(service("192.0.2.53", fqdn=glue.name), zone=SUB)
+    accept(cluster, PutZone(SUB, SETTINGS), PutService(server))
+    accept(cluster, put(rrset("sub", "NS", "ns.sub"), glue))
+    assert stored(cluster, glue) == glue
+
+
+def test_cname_service_allows_a_key_record_and_deletions(cluster: MemoryCluster) -> None:
+    """RFC 4035 section 2.5 allows the type KEY, number 25, beside a CNAME."""
+    key = make_rrset(SUB, 25, 60, [b"\x02\x00\x03\x0d" + bytes(64)])
+    accept(cluster, PutService(service("lb.example.net", fqdn=SUB, answer="cname")))
+    assert "beside the CNAME of its service" in refusal(cluster, put(rrset("sub", "TXT", "x")))
+    accept(cluster, ChangeZone(ZONE, (DeleteRRset(SUB, TXT), PutRRset(key))))
+    assert stored(cluster, key) == key
+
+
+def test_edited_soa_follows_the_serial_policy(cluster: MemoryCluster) -> None:
+    accept(cluster, PutZone(ZONE, SETTINGS, serial_policy="unixtime"))
+    serial = cluster.state.zones[ZONE].serial
+    cluster.do(put(rrset("@", "SOA", f"ns1 other {serial} 3600 600 604800 60")), at_ms=1_700_000_000_000)
+    assert cluster.state.zones[ZONE].serial == 1_700_000_000
+
+
+def test_metadata_without_values_is_deleted(cluster: MemoryCluster) -> None:
+    accept(cluster, SetZoneMetadata(ZONE, (("X-Site", ("berlin",)), ("X-Team", ("web",)))))
+    accept(cluster, SetZoneMetadata(ZONE, (("X-Site", ()),)))
+    assert cluster.state.zone_metadata[ZONE] == (("X-Team", ("web",)),)
+
+
+def test_if_index_holds_for_a_lease_without_changes(cluster: MemoryCluster) -> None:
+    accept(cluster, put(SUB_A))
+    index = cluster.state.index
+    lease = LeaseRequest(LeaseKey(ZONE, SUB, A), 600)
+    outdated = ChangeZone(ZONE, (), leases=(lease,), if_index=index - 1)
+    assert "changed in the meantime" in refusal(cluster, outdated)
+    accept(cluster, ChangeZone(ZONE, (), leases=(lease,), if_index=index))
+    assert lease.key in cluster.state.leases
+
+
+@pytest.mark.parametrize(
+    ("prerequisite", "detail"),
+    [
+        (Prerequisite("name-absent", WWW), "www.example.org. has records"),
+        (Prerequisite("name-exists", SUB), "sub.example.org. has no records"),
+        (Prerequisite("rrset-absent", WWW, A), "www.example.org. A exists"),
+        (Prerequisite("rrset-exists", WWW, TXT), "www.example.org. TXT does not exist"),
+        (Prerequisite("rrset-single", WWW, A), "www.example.org. A has several records"),
+    ],
+)
+def test_unmet_prerequisite_says_what_the_zone_has(
+    cluster: MemoryCluster, prerequisite: Prerequisite, detail: str
+) -> None:
+    assert refusal(cluster, ChangeZone(ZONE, (), (prerequisite,))) == detail
+
+
+@pytest.mark.parametrize("record", [SUB_A, rrset("sub", "SRV", "0 0 80 a", "0 0 80 b")], ids=["A", "SRV"])
+def test_one_record_or_several_srv_records_are_a_single_value(cluster: MemoryCluster, record: RRset) -> None:
+    is_single = Prerequisite("rrset-single", SUB, record.type)
+    accept(cluster, put(record), ChangeZone(ZONE, (DeleteRRset(SUB, record.type),), (is_single,)))
+    assert stored(cluster, record) is None
+
+
+def test_record_keeps_its_written_text_when_another_is_added(cluster: MemoryCluster) -> None:
+    """Clients of the PowerDNS API expect to read back exactly what they wrote."""
+    first = rrset("sub", "AAAA", "2001:db8::1")
+    written = WrittenForm(texts=((first.rdatas[0], "2001:DB8:0::1"),))
+    accept(cluster, put(msgspec.structs.replace(first, written=written)))
+    accept(cluster, ChangeZone(ZONE, (AddRdatas(rrset("sub", "AAAA", "2001:db8::2")),)))
+    both = rrset("sub", "AAAA", "2001:db8::1", "2001:db8::2")
+    assert stored(cluster, first) == msgspec.structs.replace(both, written=written)
+
+
+def test_comment_of_an_rrset_ends_with_its_last_record(cluster: MemoryCluster) -> None:
+    written = WrittenForm(comments=(WrittenComment("rack 4", "alice", 1),))
+    new = rrset("sub", "A", "192.0.2.2")
+    accept(cluster, put(msgspec.structs.replace(SUB_A, comments="rack 4", written=written)))
+    accept(cluster, ChangeZone(ZONE, (RemoveRdatas(SUB_A), AddRdatas(new))))
+    assert stored(cluster, new) == new

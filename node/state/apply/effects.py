@@ -136,6 +136,7 @@ def _is_own_signal(home: Name, name: Name, own: Collection[Name]) -> bool:
 
 def _takeover_refusal(draft: Draft, name: Name) -> Refused | None:
     """Refuse a new zone that takes names from the zone above it, unless the client may change that zone."""
+    # A batch may delete a zone and create it again, or create it and delete it. Neither takes any names.
     if draft.entry.writable_zones is None or name in draft.base.zones or name not in draft.state.zones:
         return None  # a catalog's members: see ``member_problem``
     above = zone_above(draft.base, name)

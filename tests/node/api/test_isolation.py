@@ -1,6 +1,6 @@
 """Whatever a tenant sends, the zones of others keep their records and answers, and shared stores keep their data."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
@@ -16,14 +16,22 @@ from node.state.apply.secondary_zones import followed_members
 from node.state.changes import audit_log
 from node.state.draft import Draft
 from node.state.model.class_types import ChangeClassRRset, ClientClass
-from node.state.model.command import ChangeZone, Command, PutZone, RequestId, StageImport
+from node.state.model.command import (
+    BatchCommand,
+    ChangeZone,
+    Command,
+    DeleteZone,
+    PutZone,
+    RequestId,
+    StageImport,
+)
 from node.state.model.command_types import LeaseRequest, PutRRset, Target
-from node.state.model.secondary_types import SecondaryZone
+from node.state.model.secondary_types import FollowCatalog, PromoteZone, SecondaryZone
 from node.state.state import Accepted, Refused, State
 from node.state.texts.events import event_text
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, format_name, from_text, is_within
-from node.zone.rrset import DS, GENERATED_TYPES, NS, SOA, TXT, A, RRset
+from node.zone.rrset import CNAME, DS, GENERATED_TYPES, NS, SOA, TXT, A, RRset
 from node.zone.zone import Replacement, Zone
 from tests.support.api.fake_cluster import SETTINGS, Api, FakeCluster
 from tests.support.state.hosts import ORG, HostCluster, record
@@ -177,6 +185,112 @@ def test_any_other_effect_refuses_the_entry(
     assert before is cluster.state.zones
 
 
+TEAM = from_text("team.corp.test")
+SIGNALS = "_signal.ns1.victim.test"
+CDS_TEXT = f"1 13 2 {'ab' * 32}"
+EDIT_TEAM = put_records("team.corp.test", "www.team.corp.test", "A", "192.0.2.1")
+
+
+def try_with_effect(cluster: TenantCluster, command: Command, effect: Callable[[Draft], None]) -> Any:
+    """Apply a command that also has this effect, as it might through a bug in some later feature."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Draft, "make_later_changes", effect)
+        return cluster.do(command)
+
+
+def writing(zone: str, name: str, type_: str, value: str) -> Callable[[Draft], None]:
+    """Return the effect that sets a record, even in a secondary zone."""
+    apex = from_text(zone)
+    rrset = Records(name, type_, (value,)).as_rrset()
+
+    def write(self: Draft) -> None:
+        self.writable.add(apex)
+        self.change_zone(self.state.zones[apex], [Replacement(rrset.name, rrset.type, rrset)])
+
+    return write
+
+
+@pytest.mark.parametrize(
+    ("command", "zone", "name", "type_", "value"),
+    [
+        (EDIT_TEAM, "corp.test", "lab.team.corp.test", "NS", "ns.example."),
+        (DeleteZone(TEAM), "corp.test", "no-zone.team.corp.test", "NS", "ns.example."),
+        (DeleteZone(TEAM), "corp.test", SECONDARY_ZONE, "NS", "ns.example."),
+        (DeleteZone(TEAM), "lab.team.corp.test", "lab.team.corp.test", "NS", "ns.example."),
+        (EDIT_TEAM, SIGNALS, f"_dsboot.team.corp.test.{SIGNALS}", "TXT", "no-signal"),
+        (EDIT_TEAM, SIGNALS, f"_dsboot.corp.test.{SIGNALS}", "CDS", CDS_TEXT),
+        (EDIT_TEAM, SIGNALS, f"team.corp.test.{SIGNALS}", "CDS", CDS_TEXT),
+        (EDIT_TEAM, "victim.test", "_dsboot.team.corp.test.victim.test", "CDS", CDS_TEXT),
+    ],
+)
+def test_an_effect_that_only_resembles_a_delegation_or_signal_refuses_the_entry(
+    command: Command, zone: str, name: str, type_: str, value: str
+) -> None:
+    cluster = TenantCluster()
+    accept(cluster, PutZone(from_text("lab.team.corp.test"), SETTINGS), PutZone(from_text(SIGNALS), SETTINGS))
+    result = try_with_effect(cluster, command, writing(zone, name, type_, value))
+    assert isinstance(result, Refused)
+    assert result.detail == f"this would also change {name} {type_} in the zone {zone}"
+
+
+@pytest.mark.parametrize(
+    ("zone", "effect"),
+    [
+        ("inner.tenant.test", lambda self: self.drop_zone(INNER)),
+        ("inner.tenant.test", lambda self: self.put_zone(Zone(INNER, 1))),
+        ("other.example", lambda self: self.put_zone(Zone(from_text("other.example"), 1), ())),
+    ],
+    ids=["deleted", "replaced", "created"],
+)
+def test_an_effect_on_a_whole_other_zone_refuses_the_entry(zone: str, effect: Callable[[Draft], None]) -> None:
+    result = try_with_effect(TenantCluster(), EDIT_TEAM, effect)
+    assert isinstance(result, Refused)
+    assert result.detail == f"this would also change all records in the zone {zone}"
+
+
+def test_promoting_a_catalog_may_change_no_secondary_zone_outside_it() -> None:
+    cluster = TenantCluster()
+    assert cluster.send(catalog_transfer())
+    effect = writing(SECONDARY_ZONE, f"www.{SECONDARY_ZONE}", "A", "192.0.2.1")
+    result = try_with_effect(cluster, PromoteZone(from_text(FOLLOWED_CATALOG)), effect)
+    assert isinstance(result, Refused)
+    assert result.detail == f"this would also change www.{SECONDARY_ZONE} A in the zone {SECONDARY_ZONE}"
+
+
+def with_zone_at_cname(name: str) -> TenantCluster:
+    """Return a cluster with a zone at a name where corp.test has a CNAME, which a delegation above it hides."""
+    cluster = TenantCluster()
+    accept(
+        cluster, PutZone(from_text(name), SETTINGS), put_records("corp.test", name, "CNAME", "mail.corp.test.")
+    )
+    return cluster
+
+
+def test_deleting_a_zone_replaces_a_cname_above_it_only_with_rights_to_that_zone() -> None:
+    """corp.test must then delegate the zone below the deleted one, and NS records cannot be beside a CNAME."""
+    cluster = with_zone_at_cname("lab.team.corp.test")
+    result = cluster.do(DeleteZone(TEAM), writable_zones=(TEAM,))
+    assert isinstance(result, Refused)
+    assert result.detail == "this would also change lab.team.corp.test CNAME in the zone corp.test"
+
+    assert isinstance(cluster.do(DeleteZone(TEAM), writable_zones=(CORP, TEAM)), Accepted)
+    assert cluster.state.zones[CORP].get(from_text("lab.team.corp.test"), CNAME) is None
+
+
+def test_a_catalog_that_drops_a_member_replaces_no_cname_above_it() -> None:
+    """Listing the zone above as a member gives the catalog no rights to it."""
+    cluster = with_zone_at_cname(f"lab.{SECONDARY_ZONE}")
+    catalog = from_text(FOLLOWED_CATALOG)
+    member = from_text(SECONDARY_ZONE)
+    serial = cluster.state.zones[catalog].serial
+    accept(cluster, FollowCatalog(catalog, cluster.state.index, serial, (member,), (b"m0",)))
+    assert followed_members(cluster.state, catalog) == [member]
+
+    result = cluster.do(FollowCatalog(catalog, cluster.state.index, serial, (member, CORP), (b"", b"m1")))
+    assert isinstance(result, Refused)
+    assert result.detail == f"this would also change lab.{SECONDARY_ZONE} CNAME in the zone corp.test"
+
+
 def test_a_tenant_keeps_its_delegation_up_to_date() -> None:
     cluster = TenantCluster()
     name = from_text("new.corp.test")
@@ -217,6 +331,56 @@ def test_a_new_zone_takes_no_names_of_client_classes(name: str, expected: type) 
     cluster.do(classes.CLASS.put(ClientClass("office", ("10.0.0.0/8",))))
     cluster.do(ChangeClassRRset((ORG, from_text(name), A, "office"), record(name, "A", "10.0.0.1").changes))
     assert isinstance(cluster.try_(PutZone(new, SETTINGS), tenant=(new,)).result, expected)
+
+
+def test_class_records_of_a_zone_further_down_do_not_stop_a_new_zone() -> None:
+    cluster = HostCluster()
+    new = from_text("new.example.org")
+    lab = from_text("lab.new.example.org")
+    cluster.do(PutZone(lab, SETTINGS))
+    cluster.do(classes.CLASS.put(ClientClass("office", ("10.0.0.0/8",))))
+    cluster.do(
+        ChangeClassRRset((lab, lab, A, "office"), record("lab.new.example.org", "A", "10.0.0.1").changes)
+    )
+    cluster.do(PutZone(new, SETTINGS), tenant=(new,))
+    assert new in cluster.state.zones
+
+
+SHOP = from_text("shop.example.org")
+BLOG = from_text("blog.example.org")
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        ChangeZone(SHOP, record("www.shop.example.org", "A", "192.0.2.2").changes, create=SETTINGS),
+        BatchCommand((PutZone(BLOG, SETTINGS), PutZone(SHOP, SETTINGS))),
+    ],
+    ids=["with its first record", "after a harmless zone"],
+)
+def test_no_way_to_create_a_zone_takes_used_names(command: Command) -> None:
+    cluster = HostCluster()
+    cluster.do(record("shop.example.org", "A", "192.0.2.1"))
+    result = cluster.try_(command, tenant=(BLOG, SHOP)).result
+    assert isinstance(result, Refused)
+    assert "shop.example.org would take over names of the zone example.org" in result.detail
+
+
+def test_a_zone_that_is_deleted_and_created_in_one_batch_takes_no_names() -> None:
+    cluster = HostCluster()
+    cluster.do(record("*.example.org", "A", "192.0.2.1"))
+    cluster.do(PutZone(SHOP, SETTINGS))
+    cluster.kinds.clear()
+    cluster.do(BatchCommand((DeleteZone(SHOP), PutZone(SHOP, SETTINGS))), tenant=(SHOP,))
+    assert cluster.kinds == ["zone.deleted", "zone.created"]
+
+
+def test_a_zone_that_exists_only_within_a_batch_takes_no_names() -> None:
+    cluster = HostCluster()
+    cluster.do(record("*.example.org", "A", "192.0.2.1"))
+    cluster.kinds.clear()
+    cluster.do(BatchCommand((PutZone(SHOP, SETTINGS), DeleteZone(SHOP))), tenant=(SHOP,))
+    assert cluster.kinds == ["zone.created", "zone.deleted"]
 
 
 def test_a_tenant_may_split_its_own_zone() -> None:

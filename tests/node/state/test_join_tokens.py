@@ -80,6 +80,25 @@ def test_taken_name_or_address_leaves_the_token_unused(node: str, raft: str, ref
     assert log.use("b", "fourth", "ns4", "192.0.2.4:7300") == ""
 
 
+@pytest.mark.parametrize(("node", "raft"), [("", SECOND.raft), ("ns2", "")])
+def test_machine_needs_a_name_and_an_address(node: str, raft: str) -> None:
+    assert "needs a name, an address" in Log("a").use("a", "machine", node, raft)
+
+
+def test_two_voters_can_join_from_one_host_at_the_same_time() -> None:
+    log = Log("a", "b")
+    assert log.use("a", "second", "ns2", "192.0.2.2:7300") == ""
+    assert log.use("b", "third", "ns3", "192.0.2.2:7301") == ""
+
+
+def test_token_can_be_revoked_at_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.state.apply.join_tokens.JOIN_TOKENS_MAX", 2)
+    log = Log("a", "b")
+    assert "which is the limit" in log.create("c")
+    assert log.apply(JOIN_TOKEN.delete("a")) == ""
+    assert set(log.state.join_tokens) == {"b"}
+
+
 def test_replacing_token_is_for_its_node_only() -> None:
     log = Log()
     log.create("a", replaces="ns1")

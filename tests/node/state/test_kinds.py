@@ -29,7 +29,8 @@ from node.state.model.command import (
     ZoneSettings,
     encode,
 )
-from node.state.model.command_types import ApiToken, Delete, Put, Target
+from node.state.model.command_types import ApiToken, Delete, JoinToken, Put, SealedTable, Target
+from node.state.model.settings_types import ClusterSettings
 from node.state.state import Accepted, Applied, Refused, State, ZoneView
 from node.state.zone_view import update_view
 from node.zone.name import Name, from_text
@@ -159,6 +160,25 @@ def test_comparison_of_backups(kind: Kind[Any]) -> None:
         assert own.change == word
         assert own.name == name
         assert own.before != own.after
+
+
+@pytest.mark.parametrize(
+    ("name", "spec", "text"),
+    [
+        ("join-token", JoinToken("a", bytes(32), 9_000, "replica"), "for a new replica"),
+        ("join-token", JoinToken("a", bytes(32), 9_000, replaces="ns1"), "to replace ns1"),
+        ("settings", ClusterSettings(("192.0.2.53:53",)), "also notify 192.0.2.53:53"),
+        ("settings", ClusterSettings(nameservers_from=ZONE.zone), "the name servers of example.org"),
+    ],
+)
+def test_comparison_says_what_an_object_does(name: str, spec: Any, text: str) -> None:
+    [difference] = compare(EMPTY, run(EMPTY, KINDS[name].put(spec)), (), ())
+    assert text in difference.after
+
+
+def test_name_of_an_encrypted_object_must_be_printable() -> None:
+    """A line break in it could forge a line of a list or of the audit log."""
+    assert refusal(EMPTY, KINDS["receiver"].put(SealedTable("receiver", "ops\nteam", b"sealed"))) == "invalid"
 
 
 @for_all_kinds

@@ -80,6 +80,16 @@ def test_many_services_get_new_verdicts_in_parts(monkeypatch: pytest.MonkeyPatch
     assert verdict(state) == "down"
 
 
+def test_new_replica_starts_no_evaluation_of_all_services(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(votes, "EVALUATED_MAX", 1)
+    state = with_votes()
+    other = from_text("x.example.org")
+    state = do(state, PutService(msgspec.structs.replace(state.services[WWW].service, fqdn=other)))
+    state = with_members(state, *membership("n1", "n2", "n3", "n4", "n5", n6="replica"))
+    assert len(state.learners) == 1
+    assert state.evaluate_from is None
+
+
 def test_verdict_changes_with_smaller_majority() -> None:
     state = with_votes()
     assert verdict(state) == "undecided"

@@ -174,6 +174,18 @@ def test_last_admin_token_cannot_be_removed(
     assert isinstance(other, Accepted)
 
 
+@pytest.mark.parametrize(
+    ("tokens", "reason"),
+    [({}, "the first token or user needs the scope admin"), ({"a": ADMIN}, "a is the last administrator")],
+)
+def test_refusal_tells_the_first_token_from_the_last_administrator(
+    tokens: dict[str, tuple[str, ...]], reason: str
+) -> None:
+    _, result = apply_command(state_with(**tokens), demote("a"))
+    assert isinstance(result, Refused)
+    assert reason in result.detail
+
+
 def test_concurrent_revocations_leave_one_admin() -> None:
     state, first = apply_command(state_with(a=ADMIN, b=ADMIN, c=READER), revoke("a"))
     state, second = apply_command(state, revoke("b"))

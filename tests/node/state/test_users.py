@@ -163,6 +163,11 @@ def test_session_has_present_rights(state: State) -> None:
     assert digest(state) == digest(loaded)
 
 
+def test_token_has_only_its_own_scopes(state: State) -> None:
+    user = run(state, AddUserToken("alice", token("ci", "read"))).users["alice"]
+    assert token_rights(user, user.tokens[0].spec) == ("read",)
+
+
 @pytest.mark.parametrize(
     "scope", ["admin", "write", "records:write", "records:write zone=example.net", "acme zone=example.net"]
 )
@@ -353,6 +358,15 @@ def test_revoked_tokens_and_sessions_have_their_own_events(state: State) -> None
     applied = apply_entry(state, state.index + 1, Entry(RevokeUserTokens("alice", ("1a", "ci")), 7, "admin"))
     events = [(event.kind, event.subject) for event in applied.changed.events]
     assert events == [("token.revoked", "alice/ci"), ("user.logged_out", "alice")]
+
+
+@pytest.mark.parametrize(("sessions", "values"), [(("1",), {}), ((), {"sessions": "all"})])
+def test_event_says_whether_all_sessions_were_ended(
+    state: State, sessions: tuple[str, ...], values: dict[str, str]
+) -> None:
+    state = run(state, AddUserToken("alice", token("1")), AddUserToken("alice", token("2")))
+    applied = apply_entry(state, state.index + 1, Entry(RevokeUserTokens("alice", sessions), 7, "admin"))
+    assert [event.data for event in applied.changed.events] == [values]
 
 
 def test_use_is_recorded_only_for_the_named_token_of_a_user(state: State) -> None:

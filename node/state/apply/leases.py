@@ -431,7 +431,7 @@ def _expire_in(draft: Draft, zone: Zone | None, keys: tuple[LeaseKey, ...]) -> N
         if left <= 0:
             break
 
-    if zone is not None:
+    if zone is not None:  # a restore does not check that the zone of a lease exists
         draft.change_zone(zone, list_replacements(overlay), tuple(ended))
         for (name, type_), rrset in overlay.items():
             _end_gone(draft, zone, name, type_, rrset)

@@ -1,12 +1,23 @@
 """Leases of records."""
 
 import pytest
+from msgspec.structs import replace
 
 from node.state import snapshot
 from node.state.apply import leases
 from node.state.apply.leases import LEASE_S_MAX, LEASES_MAX
 from node.state.apply.quotas import QUOTA, zone_usage
-from node.state.model.command import ChangeZone, DeleteZone, ExpireLeases, LeasePeriod, PutService
+from node.state.model.command import (
+    BatchCommand,
+    ChangeZone,
+    CommitImport,
+    DeleteZone,
+    ExpireLeases,
+    LeasePeriod,
+    PutService,
+    PutZone,
+    StageImport,
+)
 from node.state.model.command_types import (
     AddRdatas,
     DeleteRRset,
@@ -20,12 +31,19 @@ from node.state.model.zone_settings import zone_settings
 from node.state.state import Accepted, Lease, Refused
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
-from node.zone.rrset import AAAA, MX, NS, TXT, A, RRset, rdata_from_text
-from tests.support.state.machine import WWW, ZONE, MemoryCluster, rrset, service
+from node.zone.rrset import AAAA, DS, MX, NS, TXT, A, RRset, rdata_from_text
+from tests.support.state.commands import SHOP, accept, refusal
+from tests.support.state.hosts import put_alias
+from tests.support.state.machine import SETTINGS, WWW, ZONE, MemoryCluster, rrset, service
+from tests.support.state.restore import restore
+from tests.support.state.signing import signed
 
 HOST = from_text("host.example.org")
 KEY = LeaseKey(ZONE, HOST, A)
 HOST_A = rrset("host", "A", "192.0.2.7")
+DIRECTORY = LeaseKey(ZONE, HOST)
+HOST_NS = rrset("host", "NS", "ns.example.net.")
+HOST_DS = rrset("host", "DS", "12345 13 2 " + "ab" * 32)
 
 
 def put_with_lease(ttl_s: int, *rrsets: RRset, key: LeaseKey = KEY) -> ChangeZone:
@@ -39,6 +57,17 @@ def lease_subtree(ttl_s: int | None, name: Name = HOST, *prerequisites: Prerequi
 
 def expiry_of(cluster: MemoryCluster, *keys: LeaseKey) -> ExpireLeases:
     return ExpireLeases(tuple(LeasePeriod(key, cluster.state.leases[key].index) for key in keys))
+
+
+def lease_directories(zone: Name, count: int) -> ChangeZone:
+    """Return the command that leases empty directories, and creates their zone if necessary."""
+    keys = [LeaseKey(zone, from_text(f"d{number}", zone)) for number in range(count)]
+    return ChangeZone(zone, (), create=SETTINGS, leases=tuple(LeaseRequest(key, 30) for key in keys))
+
+
+def restored_with_lease(cluster: MemoryCluster, key: LeaseKey) -> MemoryCluster:
+    """Restore a backup that has a lease which no command would grant."""
+    return restore(replace(cluster.state, leases=cluster.state.leases.set(key, Lease(30, 1, 1))))
 
 
 def test_expiry_deletes_records(cluster: MemoryCluster) -> None:
@@ -326,3 +355,169 @@ def test_invalid_names_are_refused(cluster: MemoryCluster) -> None:
     assert "not a name" in refused.detail
     grants = (LeasePeriod(LeaseKey(Name(b"\xff"), HOST), 1),)
     assert isinstance(cluster.do(ExpireLeases(grants)).result, Refused)
+
+
+def test_refusals_say_what_is_missing(cluster: MemoryCluster) -> None:
+    renewal = ChangeZone(ZONE, (), leases=(LeaseRequest(KEY, 30),))
+    assert " A does not exist" in refusal(cluster, renewal)
+    assert "does not exist" in refusal(cluster, lease_subtree(30, HOST, Prerequisite("directory-exists", HOST)))
+    accept(cluster, lease_subtree(0))
+    assert "exists" in refusal(cluster, lease_subtree(30, HOST, Prerequisite("directory-absent", HOST)))
+
+
+def test_ending_a_lease_that_the_zone_itself_cannot_have_changes_nothing(cluster: MemoryCluster) -> None:
+    assert cluster.do(lease_subtree(None, ZONE)).result == Accepted(2, False, cluster.state.zones[ZONE].serial)
+
+
+def test_addresses_of_an_alias_cannot_be_leased_while_its_target_changes(cluster: MemoryCluster) -> None:
+    accept(cluster, put_alias(HOST, ZONE, "www.example.org"))
+    change = put_alias(HOST, ZONE, "lb.cloud.example", leases=(LeaseRequest(KEY, 30),))
+    assert "cannot be leased because of" in refusal(cluster, change)
+
+
+def test_service_may_be_in_a_directory_that_never_expires(cluster: MemoryCluster) -> None:
+    accept(cluster, lease_subtree(0), PutService(service("192.0.2.9", fqdn=HOST)))
+    assert HOST in cluster.state.services
+
+
+def test_import_keeps_the_leases_of_the_records_that_stay(cluster: MemoryCluster) -> None:
+    both = rrset("host", "A", "192.0.2.7", "192.0.2.8")
+    kept, dropped = (LeaseKey(ZONE, HOST, A, rdata) for rdata in both.rdatas)
+    accept(
+        cluster, ChangeZone(ZONE, (PutRRset(both),), leases=(LeaseRequest(kept, 30), LeaseRequest(dropped, 30)))
+    )
+    accept(cluster, StageImport("id", ZONE, 0, (PutRRset(HOST_A),)), CommitImport(ZONE, "id", 1))
+    assert set(cluster.state.leases) == {kept}
+    accept(cluster, expiry_of(cluster, kept))
+    assert cluster.addresses(A, HOST) == ()
+
+
+def test_large_zone_adds_no_work_to_renewals_or_to_imports_of_other_zones(cluster: MemoryCluster) -> None:
+    """Otherwise they would exceed the budget of a limited client."""
+    others = [rrset(f"h{number}", "A", "192.0.2.9") for number in range(500)]
+    accept(cluster, put_with_lease(30, rrset("a.host", "A", "192.0.2.9"), *others, key=DIRECTORY))
+    assert cluster.do(lease_subtree(30)).steps < len(others)
+
+    added = replace(HOST_A, name=SHOP)
+    accept(cluster, lease_directories(SHOP, 1), StageImport("id", SHOP, 0, (PutRRset(added),)))
+    assert cluster.do(CommitImport(SHOP, "id", 1)).steps < len(others)
+    assert cluster.state.zones[SHOP].get(SHOP, A) is not None
+
+
+def test_comment_on_an_imported_nsec_does_not_change_the_count_of_leases(cluster: MemoryCluster) -> None:
+    leftover = rrset("host", "NSEC", "www A NSEC")
+    accept(cluster, put_with_lease(30, key=DIRECTORY), ChangeZone(ZONE, (PutRRset(leftover),), serial=10))
+    before = zone_usage(cluster.state, ZONE)["leases"]
+    commented = replace(leftover, comments="from the old signer")
+    accept(cluster, ChangeZone(ZONE, (PutRRset(commented),), serial=11))
+    assert zone_usage(cluster.state, ZONE)["leases"] == before
+
+
+def test_zone_without_reserve_can_make_changes_that_need_no_new_lease(
+    cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The reserve is 5% of the limit, which is one lease here."""
+    monkeypatch.setattr(leases, "LEASES_MAX", 20)
+    accept(cluster, lease_directories(ZONE, 20))
+    new_service = PutService(service("192.0.2.9", fqdn=HOST))
+    accept(cluster, BatchCommand((new_service, lease_directories(SHOP, 1))))
+    assert "has used up its reserve" in refusal(cluster, lease_directories(ZONE, 21))
+    accept(cluster, ChangeZone(ZONE, (PutRRset(rrset("a.d0", "A", "192.0.2.9")),)))
+
+
+def test_leases_are_renewed_when_all_reserves_are_used_up(
+    cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(leases, "LEASES_MAX", 20)
+    accept(cluster, lease_directories(ZONE, 20))
+    accept(cluster, *(lease_directories(from_text(f"zone{number}.example"), 1) for number in range(20)))
+    assert "has reached its limit" in refusal(cluster, lease_directories(SHOP, 1))
+    accept(cluster, lease_directories(ZONE, 20))
+
+
+def test_leases_of_several_zones_expire_together(cluster: MemoryCluster) -> None:
+    accept(cluster, lease_directories(ZONE, 1), lease_directories(SHOP, 1))
+    accept(cluster, expiry_of(cluster, *sorted(cluster.state.leases)))
+    assert not cluster.state.leases
+
+
+def test_next_zone_waits_if_an_expiry_has_no_budget_for_it(
+    cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(leases, "EXPIRED_RRSETS_MAX", 2_000)  # so many need the whole budget
+    accept(cluster, lease_directories(ZONE, 1), lease_directories(SHOP, 1))
+    expiry = expiry_of(cluster, *sorted(cluster.state.leases))
+    for left in (1, 0):
+        accept(cluster, expiry)
+        assert len(cluster.state.leases) == left
+
+
+def test_empty_directories_expire_in_parts_among_many_leases(
+    cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The end of each directory is a search through all leases."""
+    monkeypatch.setattr(leases, "EXPIRED_RRSETS_MAX", 5)
+    accept(cluster, lease_directories(ZONE, 400))
+    accept(cluster, expiry_of(cluster, *sorted(cluster.state.leases)[:10]))
+    assert len(cluster.state.leases) == 395
+
+
+def test_record_expires_together_with_its_directory(cluster: MemoryCluster) -> None:
+    accept(cluster, lease_subtree(30), put_with_lease(30))
+    accept(cluster, expiry_of(cluster, DIRECTORY, KEY))
+    assert cluster.addresses(A, HOST) == ()
+    assert not cluster.state.leases
+
+
+def test_directories_end_with_the_directory_above_them(cluster: MemoryCluster) -> None:
+    accept(
+        cluster,
+        lease_subtree(30),
+        lease_subtree(0, from_text("a", HOST)),
+        lease_subtree(300, from_text("b", HOST)),
+    )
+    accept(cluster, expiry_of(cluster, DIRECTORY))
+    assert not cluster.state.leases
+
+
+def test_ds_expires_with_the_last_enabled_name_server(cluster: MemoryCluster) -> None:
+    servers = replace(HOST_NS, disabled_rdatas=rrset("host", "NS", "old.example.net.").rdatas)
+    key = LeaseKey(ZONE, HOST, NS, HOST_NS.rdatas[0])
+    accept(cluster, put_with_lease(30, servers, HOST_DS, key=key))
+    accept(cluster, expiry_of(cluster, key))
+    assert cluster.addresses(NS, HOST) == servers.disabled_rdatas
+    assert cluster.addresses(DS, HOST) == ()
+
+
+@pytest.mark.parametrize(
+    ("is_signed", "has_child", "is_kept"), [(True, True, True), (True, False, False), (False, True, False)]
+)
+def test_directory_spares_only_a_signed_delegation_to_a_zone_of_the_cluster(
+    cluster: MemoryCluster, is_signed: bool, has_child: bool, is_kept: bool
+) -> None:
+    if is_signed:
+        cluster = signed()
+    accept(cluster, put_with_lease(30, HOST_NS, key=DIRECTORY))
+    if has_child:
+        accept(cluster, PutZone(HOST, SETTINGS))
+    accept(cluster, expiry_of(cluster, DIRECTORY))
+    assert bool(cluster.addresses(NS, HOST)) == is_kept
+
+
+def test_restored_directory_spares_the_addresses_of_a_service(cluster: MemoryCluster) -> None:
+    key = LeaseKey(ZONE, WWW)
+    cluster = restored_with_lease(cluster, key)
+    accept(cluster, expiry_of(cluster, key))
+    assert not cluster.state.leases
+    assert len(cluster.addresses(A, WWW)) == 3
+
+
+@pytest.mark.parametrize(
+    "key",
+    [LeaseKey(SHOP, from_text("host", SHOP)), LeaseKey(SHOP, SHOP, A), LeaseKey(ZONE, HOST, rdata=b"x")],
+    ids=["directory without a zone", "record without a zone", "directory that names a record"],
+)
+def test_restored_lease_without_records_expires(cluster: MemoryCluster, key: LeaseKey) -> None:
+    cluster = restored_with_lease(cluster, key)
+    accept(cluster, expiry_of(cluster, key))
+    assert not cluster.state.leases

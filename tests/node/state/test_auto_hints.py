@@ -274,6 +274,22 @@ def test_hints_return_when_a_weighted_service_leaves_its_records() -> None:
     assert ALL == answered(server) == answered(server, "a")
 
 
+def test_alias_loses_its_hints_when_its_cname_moves_to_a_weighted_service() -> None:
+    """The addresses of the ALIAS stay the same."""
+    addresses = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
+    server = Server(
+        PutService(service(*addresses, selection="weighted", ttl=30)),
+        ChangeZone(ZONE, (PutRRset(rrset("fixed", "A", *addresses)),)),
+        ChangeZone(ZONE, (PutRRset(rrset("hop", "CNAME", "fixed", ttl=5)),)),
+        put_alias(from_text("a", ZONE), ZONE, "hop.example.org"),
+        put("a", "HTTPS", AUTO),
+    )
+    assert answered(server, "a") == ALL
+
+    server.do(ChangeZone(ZONE, (PutRRset(rrset("hop", "CNAME", "www", ttl=5)),)))
+    assert answered(server, "a") == NO_HINTS
+
+
 def test_vote_without_a_new_verdict_does_not_touch_hints() -> None:
     vote = CastVotes("ns1", (HealthVote(WWW, "192.0.2.2", False),))
     assert Server().cluster.do(vote).steps == Server(put("www", "HTTPS", AUTO)).cluster.do(vote).steps

@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from node.api.waiting.zones import has_stale_publishers
 from node.health.service import ENDPOINTS_MAX, HOST_NAMES_MAX, HostName, endpoint_key
 from node.push.desired_rrsets import desired_rrsets, latest_change_index
 from node.state import backup, snapshot
@@ -73,6 +74,7 @@ ORIGIN = "origin.example.com"
 ONE = "192.0.2.1"
 TWO = "192.0.2.2"
 THREE = "192.0.2.3"
+SIX = "2001:db8::1"
 LIE = "203.0.113.66"
 CDN_A = "a.cdn.example"
 CDN_B = "b.cdn.example"
@@ -250,6 +252,25 @@ def test_an_unresolved_name_keeps_its_addresses_for_an_hour(cluster):
     assert cluster.kinds.count("endpoint.resolved") == 1
 
 
+@pytest.mark.parametrize(
+    ("reports", "later_answer"),
+    [
+        pytest.param({"ns2": TWO, "ns3": THREE}, TWO, id="voters differ"),
+        pytest.param({"ns2": "", "ns3": ""}, "", id="unresolved"),
+    ],
+)
+def test_end_of_a_maintenance_does_not_shorten_the_wait_of_a_host_name(cluster, reports, later_answer):
+    cluster.do(replace(unchecked(WWW, LB, when_down="nodata"), first_addresses=((LB, (ONE,)),)))
+    cluster.do(SetMaintenance(from_text(WWW), True, 0, cluster.now_ms + 10_000))
+    cluster.report(WWW, **reports)
+
+    cluster.wait(10)
+    assert not cluster.state.services[from_text(WWW)].is_in_maintenance
+    assert cluster.answer(WWW) == ONE
+    cluster.wait(3600)
+    assert cluster.answer(WWW) == later_answer
+
+
 def test_a_clock_that_was_ahead_does_not_prolong_the_hour(aliased):
     aliased.now_ms += 10**10
     aliased.agree(APEX, "")
@@ -365,6 +386,16 @@ def test_records_of_our_zones_are_followed_in_the_same_entry(cluster):
     assert cluster.answer(APEX) == f"{TWO} 2001:db8::1"
 
 
+@pytest.mark.parametrize("reported_name", [ORIGIN, ""])
+def test_report_on_a_name_of_our_zones_is_ignored(cluster, reported_name):
+    cluster.do(record(ORIGIN, "A", ONE))
+    cluster.do(alias(APEX, ORIGIN))
+
+    report = ReportAddresses("ns1", (AddressReport(ORG, reported_name, (LIE,)),))
+    assert not cluster.do(report).result.changed
+    assert cluster.answer(APEX) == ONE
+
+
 def test_the_result_has_the_serial_after_following(cluster):
     cluster.do(alias(APEX, WWW))
     assert cluster.do(record(WWW, "A", ONE)).result.serial == cluster.state.zones[ORG].serial
@@ -436,6 +467,12 @@ def test_a_batch_may_bring_the_target_after_the_alias(cluster):
     assert "endpoint.unresolved" not in cluster.kinds
 
 
+def test_batch_may_delete_a_service_that_it_has_created(cluster):
+    cluster.do(BatchCommand((pool(WWW, LB, ONE), DeleteService(from_text(WWW)))))
+    assert not cluster.state.services
+    assert cluster.answer(WWW) == ""
+
+
 def test_other_writes_cost_as_much_as_without_host_names(cluster):
     other = HostCluster()
     for number in range(50):
@@ -496,6 +533,22 @@ def test_a_loop_that_a_record_closes_is_reported_and_ends_with_it(cluster):
     cluster.do(BatchCommand((record(ORIGIN, "CNAME"), record(ORIGIN, "A", TWO))))
     assert cluster.answer(WWW) == TWO
     assert cluster.kinds.count("endpoint.resolved") == 2
+
+
+def test_service_in_a_loop_can_be_given_another_endpoint(cluster):
+    cluster.do(unchecked(WWW, ORIGIN))
+    cluster.do(record(ORIGIN, "CNAME", f"{WWW}."))
+    assert "loop" in describe_host_problem(cluster.host(WWW, ORIGIN).problem)
+
+    cluster.do(unchecked(WWW, ORIGIN, ONE))
+    assert cluster.answer(WWW) == ONE
+
+
+def test_family_limits_the_addresses_of_an_alias(cluster):
+    cluster.do(unchecked(ORIGIN, ONE, SIX))
+    cluster.do(alias(APEX, ORIGIN))
+    cluster.do(unchecked(WWW, APEX, family="ipv6"))
+    assert cluster.answer(WWW) == SIX
 
 
 # --- answer = "cname" -----------------------------------------------------------------------------
@@ -613,6 +666,14 @@ def test_a_tenant_reads_only_its_own_zones_from_the_state(cluster):
     assert cluster.answer("both.example.org") == "10.0.0.2"
 
 
+@pytest.mark.parametrize(("tenant", "expected"), [((ORG,), f"{ONE} {SIX}"), (None, ONE)])
+def test_new_family_of_a_limited_host_name_takes_only_the_first_lookup_of_a_tenant(cluster, tenant, expected):
+    """The lookup of an administrator may have addresses that ``[egress]`` forbids."""
+    cluster.do(replace(unchecked(WWW, LB, family="ipv4"), first_addresses=((LB, (ONE,)),)), tenant=(ORG,))
+    cluster.do(replace(unchecked(WWW, LB), first_addresses=((LB, (ONE, SIX)),)), tenant=tenant)
+    assert cluster.answer(WWW) == expected
+
+
 def test_undo_brings_the_host_name_of_a_tenant_back_limited(cluster):
     cluster.do(record(ORIGIN, "A", "10.0.0.1"))
     cluster.do(pool(WWW, ONE))
@@ -662,6 +723,40 @@ def test_a_busy_tenant_does_not_keep_the_services_of_others_waiting(cluster):
         cluster.do(record(WWW, "A", f"192.0.2.{number}"), tenant=(ORG,))
         cluster.wait(1)
     assert cluster.answer("zzzzzzzz.example.com") == ONE
+
+
+# --- many followers -------------------------------------------------------------------------------
+
+FOLLOW_STEPS = 4_000
+FOLLOWERS = [f"a{number}.example.org" for number in range(12)]
+
+
+@pytest.fixture(name="followed")
+def _followed(cluster: HostCluster, monkeypatch: pytest.MonkeyPatch) -> HostCluster:
+    """Return a cluster with more ALIAS records to a service than one entry can sign."""
+    cluster.do(unchecked(ORIGIN, ONE))
+    cluster.do(BatchCommand(tuple(alias(name, ORIGIN) for name in FOLLOWERS)))
+    sign(cluster)
+    monkeypatch.setattr("node.state.apply.hosts.FOLLOW_STEPS_MAX", FOLLOW_STEPS)
+    return cluster
+
+
+def test_signatures_of_followers_count_for_the_length_of_an_entry(followed):
+    applied = followed.do(unchecked(ORIGIN, TWO))
+    assert {followed.answer(name) for name in FOLLOWERS} == {ONE, TWO}
+    assert applied.steps < 2 * FOLLOW_STEPS
+
+
+def test_followers_whose_records_stay_are_not_postponed(followed):
+    changed = followed.do(unchecked(ORIGIN, ONE, selection="weighted")).changed
+    assert set(changed.publishers) == set(map(from_text, (ORIGIN, *FOLLOWERS)))
+
+
+def test_later_change_does_not_end_the_wait_for_the_followers_of_an_earlier_one(followed):
+    index = followed.do(unchecked(ORIGIN, TWO)).result.index
+    followed.do(unchecked(ORIGIN, THREE))
+    assert ONE in map(followed.answer, FOLLOWERS)
+    assert has_stale_publishers(followed.state, index, zones=set())
 
 
 # --- backups --------------------------------------------------------------------------------------

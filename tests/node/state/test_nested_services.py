@@ -246,6 +246,26 @@ def test_deleted_host_name_that_had_ipv4_still_counts(cluster: HostCluster) -> N
     assert resolve(cluster, SHOP) == [EU_V6]
 
 
+def test_drained_ipv4_address_of_a_host_name_still_counts(cluster: HostCluster) -> None:
+    cluster.do(record("web.example.org", "A", EU_V4))
+    cluster.do(unchecked(MIDDLE, "web.example.org", EU_V6))
+    cluster.do(unchecked(SHOP, MIDDLE, US, mode="active-standby"))
+    assert resolve(cluster, SHOP) == [EU_V4, EU_V6]
+
+    drain(cluster, MIDDLE, EU_V4)
+    assert resolve(cluster, SHOP) == [US_V4]
+
+
+def test_outage_for_ipv4_ends_when_the_outer_service_takes_only_ipv6(cluster: HostCluster) -> None:
+    cluster.do(unchecked(SHOP, EU))
+    cluster.vote(EU, EU_V4, up=False)
+    assert cluster.state.services[from_text(SHOP)].is_down
+
+    cluster.do(unchecked(SHOP, EU, family="ipv6"))
+    assert not cluster.state.services[from_text(SHOP)].is_down
+    assert "has none of its IPv4 endpoints in DNS" not in explanation(cluster)
+
+
 def test_pool_with_only_ipv6_stays_active_when_a_host_name_is_deleted(cluster: HostCluster) -> None:
     cluster.do(record("web.example.org", "AAAA", OTHER_V6))
     cluster.do(unchecked(MIDDLE, "web.example.org", EU_V6))
@@ -321,6 +341,18 @@ def test_alias_that_leaves_a_drained_pool_lacks_ipv4_until_its_new_target_is_kno
 
     cluster.agree(MIDDLE, OTHER_V6)
     assert resolve(cluster, SHOP) == [OTHER_V6]
+
+
+def test_alias_that_leaves_a_pool_with_only_ipv6_by_design_stays_active(cluster: HostCluster) -> None:
+    cluster.do(unchecked("six.example.org", OTHER_V6))
+    cluster.do(alias(MIDDLE, "six.example.org"))
+    cluster.do(unchecked(SHOP, MIDDLE, US, mode="active-standby"))
+
+    cluster.do(alias(MIDDLE, LB))
+    assert resolve(cluster, SHOP) == [OTHER_V6]
+
+    cluster.agree(MIDDLE, EU_V6)
+    assert resolve(cluster, SHOP) == [EU_V6]
 
 
 def test_cname_target_that_leaves_a_dead_pool_needs_no_lookup(cluster: HostCluster) -> None:

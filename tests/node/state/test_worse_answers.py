@@ -26,6 +26,7 @@ from node.state.model.command import (
 from node.state.model.command_types import (
     ApplySchedule,
     ClearOverrides,
+    EndpointKey,
     PutRRset,
     SetMaintenance,
     SetOverrides,
@@ -35,7 +36,7 @@ from node.state.model.command_types import (
 from node.state.state import Accepted, Refused
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
-from tests.support.state.hosts import put_alias
+from tests.support.state.hosts import COM, LB, ORG, HostCluster, alias, pool, put_alias, record, unchecked
 from tests.support.state.services import ADDRESSES, ONE, THREE, TWO, ServiceCluster
 from tests.support.state.strategies import WWW, ZONE, endpoint_keys
 
@@ -43,6 +44,9 @@ SETTINGS = ZoneSettings((from_text("ns.example.com"),), from_text("hostmaster.ex
 FOUR = "192.0.2.4"
 FIVE = "192.0.2.5"
 SIX = "2001:db8::6"
+SHOP = "shop.example.org"
+EU = "eu.example.org"
+US = "us.example.org"
 
 
 def endpoints(*addresses: str, site: str = "") -> tuple[Endpoint, ...]:
@@ -62,6 +66,10 @@ def redefined(cluster: ServiceCluster, **fields: object) -> PutService:
 
 def drain(*addresses: str) -> SetOverrides:
     return SetOverrides(endpoint_keys(*addresses), "drain")
+
+
+def drain_in(name: str, key: str) -> SetOverrides:
+    return SetOverrides((EndpointKey(from_text(name), key),), "drain")
 
 
 @pytest.mark.parametrize(
@@ -84,12 +92,38 @@ def test_last_healthy_endpoint_stays(command: Command) -> None:
     assert cluster.published == (TWO,)
 
 
-def test_answer_without_a_working_endpoint_may_gain_one_that_is_down() -> None:
-    cluster = make_cluster((), (ONE, TWO, THREE))
-    cluster.do(drain(TWO))
+@pytest.mark.parametrize(
+    ("others", "obstacles", "advice"),
+    [
+        ((), "", "keep one endpoint in DNS"),
+        ((TWO, THREE), f": {TWO} is down, {THREE} is down", "repair one first"),
+        ((FOUR,), f": {FOUR} is drained", "undrain another endpoint first"),
+        ((EU,), f": {EU} has no address", "keep one endpoint in DNS"),
+    ],
+)
+def test_refusal_says_why_no_other_endpoint_can_take_over(
+    others: tuple[str, ...], obstacles: str, advice: str
+) -> None:
+    cluster = HostCluster()
+    cluster.do(pool(SHOP, ONE, *others))
+    for address in (TWO, THREE):
+        cluster.vote(SHOP, address, up=False)
+    if FOUR in others:
+        cluster.do(drain_in(SHOP, FOUR))
+
+    refused = cluster.try_(drain_in(SHOP, ONE)).result
+    assert isinstance(refused, Refused)
+    assert refused.detail == f"this would leave {SHOP} without a healthy endpoint{obstacles}"
+    assert refused.hint == f"{advice}, or add --allow-empty"
+
+
+@pytest.mark.parametrize("dead", [TWO, SIX])
+def test_answer_without_a_working_endpoint_may_gain_one_that_is_down(dead: str) -> None:
+    cluster = make_cluster((), (ONE, dead, THREE))
+    cluster.do(drain(dead))
     assert cluster.published == (ONE, THREE)
-    cluster.do(SetOverrides(endpoint_keys(THREE), "up", cleared=endpoint_keys(TWO)))
-    assert cluster.published == (ONE, TWO, THREE)
+    cluster.do(SetOverrides(endpoint_keys(THREE), "up", cleared=endpoint_keys(dead)))
+    assert cluster.published == (ONE, dead, THREE)
 
 
 def test_write_does_not_start_fail_open() -> None:
@@ -154,6 +188,26 @@ def test_fallback_is_healthy() -> None:
     cluster.do_refused(redefined(cluster, fallback=(), when_down="auto"))
 
 
+@pytest.mark.parametrize("fallback", ["missing.example.org", LB, EU])
+def test_fallback_without_addresses_is_not_healthy(fallback: str) -> None:
+    """The name is missing in our zone, or the voters do not find it, or it is a service that publishes nothing."""
+    cluster = HostCluster()
+    cluster.do(unchecked(EU))
+    cluster.do(pool(SHOP, ONE, when_down="fallback", fallback=(HostName(fallback),)))
+    cluster.agree(SHOP, "")
+    assert "without a healthy endpoint" in cluster.refusal(drain_in(SHOP, ONE))
+
+
+def test_cname_target_is_healthy_although_its_addresses_are_unknown() -> None:
+    cluster = HostCluster()
+    cluster.do(unchecked(EU, ONE))
+    cluster.do(unchecked(US, LB, answer="cname"))
+    cluster.do(unchecked(SHOP, EU, US, answer="cname"))
+
+    cluster.do(drain_in(SHOP, EU))
+    assert cluster.answer(SHOP) == US
+
+
 def test_each_separate_family_keeps_a_healthy_endpoint() -> None:
     make_cluster((ONE, SIX)).do(drain(SIX))
     refused = make_cluster((ONE, SIX), separate_families=True).do_refused(drain(SIX))
@@ -200,6 +254,72 @@ def test_outer_service_counts_unless_it_is_in_a_foreign_zone(is_limited: bool) -
     result = apply_entry(cluster.state, cluster.state.index + 1, entry).result
     assert isinstance(result, Accepted if is_limited else Refused)
     assert is_limited or "v4.example.net without a healthy endpoint" in str(result)
+
+
+def test_outer_service_counts_in_each_zone_that_the_client_may_write() -> None:
+    cluster = HostCluster()
+    cluster.do(unchecked(EU, ONE, SIX))
+    cluster.do(unchecked("shop.example.com", EU, family="ipv4"))
+
+    refused = cluster.try_(drain_in(EU, ONE), tenant=(COM, ORG)).result
+    assert isinstance(refused, Refused)
+    assert "shop.example.com without a healthy endpoint" in refused.detail
+
+
+def test_refusal_counts_the_services_that_would_lose_their_endpoint() -> None:
+    cluster = HostCluster()
+    cluster.do(unchecked(EU, ONE))
+    cluster.do(unchecked(SHOP, EU))
+    assert cluster.refusal(drain_in(EU, ONE)).endswith("(1 of 2 problems; a dry run lists all)")
+
+
+def test_change_of_records_is_not_refused_beside_the_drain_in_another_service() -> None:
+    cluster = HostCluster()
+    cluster.do(unchecked(EU, ONE, TWO))
+    cluster.do(record(US, "A", THREE, FOUR))
+    cluster.do(pool(SHOP, US))
+    cluster.vote(SHOP, FOUR, up=False)
+
+    cluster.do(BatchCommand((drain_in(EU, ONE), record(US, "A", FOUR))))
+    assert cluster.answer(SHOP) == FOUR
+
+
+def test_batch_may_replace_a_service_by_an_alias_to_one_that_it_changes() -> None:
+    cluster = HostCluster()
+    cluster.do(unchecked(EU, ONE))
+    cluster.do(unchecked(SHOP, TWO))
+
+    cluster.do(BatchCommand((unchecked(EU, ONE, TWO), DeleteService(from_text(SHOP)), alias(SHOP, EU))))
+    assert cluster.answer(SHOP) == f"{ONE} {TWO}"
+
+
+def test_address_of_an_inner_service_is_not_healthy_if_the_outer_check_fails() -> None:
+    cluster = HostCluster()
+    cluster.do(unchecked(EU, ONE, TWO))
+    cluster.do(pool(SHOP, EU))
+    cluster.vote(SHOP, TWO, up=False)
+    assert f"{TWO} is down" in cluster.refusal(drain_in(EU, ONE))
+
+
+def test_added_inner_service_cannot_take_over_before_it_is_up() -> None:
+    cluster = HostCluster()
+    cluster.do(unchecked(EU, TWO))
+    cluster.do(pool(SHOP, ONE))
+    cluster.vote(SHOP, ONE, up=True)
+    cluster.do(pool(SHOP, ONE, EU))
+    assert f"{TWO} is undecided" in cluster.refusal(drain_in(SHOP, ONE))
+
+    cluster.vote(SHOP, TWO, up=True)
+    cluster.do(drain_in(SHOP, ONE))
+    assert cluster.answer(SHOP) == TWO
+
+
+def test_write_does_not_publish_the_dead_address_of_a_published_host_name() -> None:
+    cluster = HostCluster()
+    cluster.do(record(EU, "A", ONE, TWO, THREE))
+    cluster.do(pool(SHOP, EU, fail_open=FailOpen(60)))
+    cluster.vote(SHOP, THREE, up=False)
+    assert f"publish {THREE}, which is down" in cluster.refusal(drain_in(SHOP, ONE))
 
 
 def test_new_endpoints_wait_for_their_first_up() -> None:
@@ -333,6 +453,9 @@ def test_replaced_endpoint_stays_limited() -> None:
         cluster.cast(TWO, True)
     assert cluster.state.services[WWW].limited == (TWO,)
 
+    cluster.cast(THREE, True)
+    assert cluster.state.services[WWW].limited == ()
+
 
 def test_addresses_of_a_replaced_host_name_stay() -> None:
     cluster = make_cluster((ONE,))
@@ -409,6 +532,16 @@ def test_service_that_recovers_during_maintenance_is_protected() -> None:
     cluster.do(SetMaintenance(WWW, True))
     cluster.cast(ONE, True)
     assert cluster.do_refused(drain(ONE)).code == "worse-answer"
+
+
+def test_end_of_a_maintenance_may_keep_a_dead_endpoint_that_is_in_dns() -> None:
+    cluster = make_cluster((ONE, TWO))
+    cluster.do(SetMaintenance(WWW, True))
+    cluster.cast(TWO, False)
+
+    cluster.do(BatchCommand((redefined(cluster, fail_open=FailOpen(60)), SetMaintenance(WWW, False))))
+    assert cluster.state.services[WWW].fail_open
+    assert cluster.published == (ONE, TWO)
 
 
 def test_many_aliases_do_not_hide_an_outer_service(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,18 +5,23 @@ import tomllib
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from node.config.reader import loads
 from node.state.apply.secondary_zones import SECONDARY_ZONE
+from node.state.apply.signing import signing_work
 from node.state.changes.plan import DesiredState, encode
 from node.state.changes.record_changes import RecordSelection, plan_change
+from node.state.draft import DELEGATED
+from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
 from node.state.model.secondary_types import FinishRefresh, SecondaryZone
 from node.zone.name import from_text
-from node.zone.rrset import NS
+from node.zone.rrset import DS, NS, RRset
 from tests.support.api.dnssec import sign
 from tests.support.api.fake_cluster import ZONE, Api, FakeCluster
 from tests.support.state.machine import rrset
+from tests.support.state.signing import DAY_S
 
 LAB = from_text("lab.example.org")
 CHILD = "/v1/zones/lab.example.org"
@@ -24,6 +29,7 @@ DELEGATION = "/v1/zones/example.org/rrsets/lab.example.org/NS"
 RIGHT = "ns1.example.net."
 OTHER = "other.example.net."
 THIRD = "third.example.net."
+DIGEST = f"1 13 2 {'0A' * 32}"
 
 
 @pytest.fixture(name="api")
@@ -158,3 +164,49 @@ def test_files_from_before_the_edit_leave_the_delegation(api: Api) -> None:
     assert api.call("POST", "/v1/plan", content=encode(desired)).json()["changes"] == []
     api.put("/v1/zones/example.org/file", content=zone_file).raise_for_status()
     assert servers(api) == [OTHER]
+
+
+def exported_file(api: Api) -> str:
+    return api.get("/v1/zones/example.org/file").text
+
+
+def put_rrsets(api: Api, *rrsets: RRset) -> None:
+    api.cluster.do(ChangeZone(ZONE, tuple(map(PutRRset, rrsets))))
+    for written in rrsets:
+        assert api.cluster.state.zones[ZONE].get(written.name, written.type) == written
+
+
+def test_a_zone_file_deletes_only_the_records_that_no_child_needs(api: Api) -> None:
+    file = re.sub(r"(?m)^lab.*", "", exported_file(api))
+    sign(api.cluster, LAB)
+    for command in filter(None, signing_work(api.cluster.state, LAB, api.cluster.now_ms // 1000 + DAY_S)):
+        api.cluster.do(command)
+    signal = rrset("_dsboot.example.net", "CDS", DIGEST)
+    unneeded = (
+        rrset("far", "NS", OTHER),
+        rrset("far", "DS", DIGEST),
+        replace(rrset("gone", "NS", OTHER), comments=DELEGATED),
+        rrset("copy", "CDS", DIGEST),
+        rrset("_dsboot.example.net", "TXT", "note"),
+    )
+    put_rrsets(api, signal, *unneeded)
+    api.put("/v1/zones/example.org/file", content=file).raise_for_status()
+    zone = api.cluster.state.zones[ZONE]
+    assert [old for old in unneeded if zone.get(old.name, old.type)] == []
+    assert zone.get(signal.name, signal.type) == signal
+    assert zone.get(LAB, DS) is not None
+
+
+def test_a_zone_file_must_have_a_delegation_with_another_comment(api: Api) -> None:
+    file = re.sub(r"(?m)^lab.*", "", exported_file(api))
+    put_rrsets(api, replace(rrset("lab", "NS", OTHER), comments="moved"))
+    reply = api.call("PUT", "/v1/zones/example.org/file", content=file.encode())
+    assert "resolvers would reject that zone" in reply.text
+
+
+def test_the_ns_records_of_the_apex_are_the_operator_s_whatever_their_comment(api: Api) -> None:
+    """An operator may have copied them from the parent zone, together with the comment."""
+    put_rrsets(api, replace(rrset("@", "NS", OTHER), comments=DELEGATED))
+    selected = RecordSelection(ZONE, type=NS, rdata=from_text(OTHER))
+    plan = plan_change(api.cluster.state, selected, from_text(RIGHT), None, lambda: None)
+    assert [(row.change, row.name) for row in plan.differences] == [("changed", "example.org NS")]

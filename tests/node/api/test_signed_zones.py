@@ -1,15 +1,20 @@
 """A zone that the cluster signs: tools see the records of its operators, and cannot write those of the signer."""
 
 import pytest
+from msgspec.structs import replace
 
-from node.state.model.command import ChangeZone
+from node.state.model.command import ChangeZone, PutZone
 from node.state.model.command_types import PutRRset, SignZone
 from node.state.state import Accepted
 from node.zone.name import from_text
-from node.zone.rrset import DNSKEY, GENERATED_TYPES
+from node.zone.rrset import COMMENT_CHARACTERS_MAX, DNSKEY, GENERATED_TYPES, A, make_rrset
+from node.zone.zone import Replacement, with_changes
 from tests.support.api.authentication import bearer, with_token
+from tests.support.api.dnssec import sign
 from tests.support.api.fake_cluster import KEYRING, Api, FakeCluster
-from tests.support.state.machine import ZONE, rrset
+from tests.support.state.commands import restored
+from tests.support.state.hosts import put_alias
+from tests.support.state.machine import SETTINGS, ZONE, rrset
 
 GENERATED = ("RRSIG", "NSEC", "DNSKEY", "CDS")
 PATH = "/v1/zones/example.org"
@@ -122,3 +127,52 @@ def test_a_large_import_is_signed_in_parts(signed: Api) -> None:
     response = signed.put(f"{PATH}/file", content=f"{file}@ 60 DNSKEY 256 3 13 {'B' * 86}==\n")
     assert response.json()["rrsets_added"] == 601
     assert "DNSKEY: the TTL is 3600, not 60" in response.headers["Qdns-Warning"]
+
+
+def types_in_file(api: Api, label: str) -> list[str]:
+    lines = (line.split() for line in api.get(f"{PATH}/file").text.splitlines())
+    return [fields[3] for fields in lines if fields and fields[0].removesuffix(".example.org.") == label]
+
+
+@pytest.mark.parametrize("is_signed", [False, True])
+def test_a_zone_file_has_an_alias_without_its_addresses_and_signatures(
+    cluster: FakeCluster, is_signed: bool
+) -> None:
+    if is_signed:
+        sign(cluster)
+    shop = from_text("shop", ZONE)
+    cluster.do(
+        put_alias(shop, ZONE, "lb.example.net", first_addresses=(("lb.example.net", ("198.51.100.1",)),))
+    )
+    assert cluster.state.zones[ZONE].get(shop, A) is not None
+    assert types_in_file(Api(cluster), "shop") == ["ALIAS"]
+
+
+def test_a_zone_file_has_the_glue_for_an_alias_of_a_child_zone(cluster: FakeCluster) -> None:
+    child = from_text("sub", ZONE)
+    server = from_text("ns", child)
+    sign(cluster)
+    cluster.do(PutZone(child, SETTINGS))
+    cluster.do(ChangeZone(ZONE, (PutRRset(rrset("ns.sub", "A", "198.51.100.1")),)))
+    cluster.do(
+        put_alias(server, child, "lb.example.net", first_addresses=(("lb.example.net", ("198.51.100.1",)),))
+    )
+    assert server in cluster.state.aliases
+    assert types_in_file(Api(cluster), "ns.sub") == ["A"]
+
+
+def test_a_zone_file_has_a_copy_of_the_zone_s_key_at_another_name(cluster: FakeCluster) -> None:
+    sign(cluster)
+    (key,) = cluster.state.signing[ZONE].keys
+    cluster.do(ChangeZone(ZONE, (PutRRset(make_rrset(from_text("copy", ZONE), DNSKEY, 60, [key.dnskey])),)))
+    assert types_in_file(Api(cluster), "copy") == ["DNSKEY"]
+
+
+def test_a_long_comment_from_a_backup_is_shown_in_full(cluster: FakeCluster) -> None:
+    comment = "x" * (COMMENT_CHARACTERS_MAX + 1)
+    host = replace(rrset("host", "A", "192.0.2.1"), comments=comment)
+    zone = with_changes(cluster.state.zones[ZONE], [Replacement(host.name, A, host)], cluster.state.index)
+    cluster.state = restored(replace(cluster.state, zones=cluster.state.zones.set(ZONE, zone)))
+    sign(cluster)
+    assert cluster.state.zones[ZONE].is_signed
+    assert comment in Api(cluster).get(f"{PATH}/rrsets/host.example.org/A").text

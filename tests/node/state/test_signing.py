@@ -50,6 +50,7 @@ from node.state.model.command_types import (
     UnsignZone,
 )
 from node.state.state import Accepted, Refused
+from node.zone.dnssec.key_algorithms import ED25519
 from node.zone.dnssec.keys import CannotSign, Keyring
 from node.zone.dnssec.signer import RENEWAL_S
 from node.zone.files.zone_file import parse
@@ -58,6 +59,7 @@ from node.zone.name import Name, from_text
 from node.zone.rrset import ANY, CDNSKEY, CDS, DNSKEY, DS, GENERATED_TYPES, NS, NSEC3PARAM, RRSIG, SOA, A
 from node.zone.zone import new_zone
 from tests.support.state import machine
+from tests.support.state.commands import accept, refusal
 from tests.support.state.machine import SETTINGS, WWW, ZONE, rrset
 from tests.support.state.restore import restore
 from tests.support.state.signing import (
@@ -262,6 +264,8 @@ def test_a_node_without_the_secret_cannot_apply() -> None:
         (RollKey(ZONE, KEY, TIME_S), "the same tag"),
         (RollKey(ZONE, KEYRING.new_key(from_text("example.net")), TIME_S), "was not made for this zone"),
         (RollKey(ZONE, msgspec.structs.replace(KEY, algorithm=3), TIME_S), "algorithm 3 is not supported"),
+        (RollKey(ZONE, msgspec.structs.replace(KEY, flags=2**16), TIME_S), "the key has the flags 65536"),
+        (RollKey(from_text("example.net"), KEY, TIME_S), "there is no zone example.net"),
         (NoteDs(ZONE, TIME_S, (KEY.tag + 1,), 60), "has no key with the tag"),
         (KeepSignatures(ZONE, 2**32, 3), "`$.command.now_s`"),
         (ChangeZone(ZONE, (PutRRset(rrset("x", "NSEC3PARAM", "1 0 0 -")),)), "these records"),
@@ -753,3 +757,104 @@ def test_ds_needs_a_delegation() -> None:
         ((DeleteRRset(ds.name, ANY),), True),
     ):
         assert isinstance(cluster.do(ChangeZone(ZONE, changes)).result, Accepted) == is_accepted, changes
+
+
+def test_an_unsigned_zone_has_no_key_to_replace() -> None:
+    assert "is not signed by this cluster" in refusal(SigningCluster(), RollKey(ZONE, KEY, TIME_S))
+
+
+def test_an_emergency_does_not_cancel_the_end_of_signing() -> None:
+    cluster = signed()
+    accept(cluster, UnsignZone(ZONE, TIME_S))
+    assert "step withdraw-ds" in refusal(cluster, RollKey(ZONE, NEW_KEY, TIME_S, emergency=True))
+
+
+def test_a_stolen_key_goes_although_the_parent_zone_still_has_its_ds() -> None:
+    cluster = signed()
+    accept(cluster, RollKey(ZONE, NEW_KEY, TIME_S, emergency=True), NoteDs(ZONE, TIME_S, (KEY.tag,), 3600))
+    for _ in range(2):
+        cluster.keep(TIME_S)
+    assert cluster.state.signing[ZONE].keys == (NEW_KEY,)
+
+
+def test_a_key_from_before_signing_leaves_neither_its_comment_nor_its_ttl() -> None:
+    """No resolver has validated with it, so a roll-over waits the usual two hours."""
+    cluster = SigningCluster()
+    unused = msgspec.structs.replace(rrset("@", "DNSKEY", f"257 3 13 {'A' * 86}==", ttl=DAY_S), comments="test")
+    accept(cluster, ChangeZone(ZONE, (PutRRset(unused),)), SignZone(ZONE, KEY, TIME_S))
+    keys = cluster.zone.get(ZONE, DNSKEY)
+    assert keys is not None
+    assert keys.comment_texts == []
+    accept(cluster, RollKey(ZONE, NEW_KEY, TIME_S + DAY_S))
+    assert cluster.state.signing[ZONE].next_s == TIME_S + DAY_S + 2 * 3600
+
+
+def test_the_cds_and_cdnskey_of_a_second_provider_outlast_a_change_of_the_algorithm() -> None:
+    cluster = signed()
+    others = (rrset("@", "CDS", f"1 13 2 {'0A' * 32}"), rrset("@", "CDNSKEY", f"257 3 13 {'A' * 86}=="))
+    key = KEYRING.new_key(ZONE, ED25519)
+    accept(cluster, ChangeZone(ZONE, tuple(map(PutRRset, others))), RollKey(ZONE, key, TIME_S, emergency=True))
+    for _ in range(2):
+        cluster.keep(TIME_S)
+    assert cluster.state.signing[ZONE].keys == (key,)
+    for other in others:
+        present = cluster.zone.get(ZONE, other.type)
+        assert present is not None
+        assert other.rdatas[0] in present.rdatas
+
+
+def test_signing_of_a_large_zone_can_be_forced_to_end_during_a_change_of_the_algorithm() -> None:
+    cluster = signed()
+    accept(cluster, ChangeZone(ZONE, many(SIGNED_NAMES_MAX // 2)))  # with two keys, each name counts twice
+    accept(cluster, RollKey(ZONE, KEYRING.new_key(ZONE, ED25519), TIME_S), UnsignZone(ZONE, TIME_S, force=True))
+    assert cluster.step == "unsign"
+    cluster.keep(TIME_S)
+    assert ZONE not in cluster.state.signing
+    assert not cluster.zone.is_signed
+
+
+def test_two_leaders_may_remove_the_signatures_of_a_deleted_name() -> None:
+    """A new leader may repeat the entry of the former one, after which the name is gone."""
+    cluster = SigningCluster()
+    accept(cluster, ChangeZone(ZONE, many(SIGNED_NAMES_MAX)), SignZone(ZONE, KEY, TIME_S))
+    accept(
+        cluster,
+        ChangeZone(ZONE, (PutRRset(rrset("www", "A", "192.0.2.1")),)),
+        UnsignZone(ZONE, TIME_S, force=True),
+    )
+    part, end = filter(None, signing_work(cluster.state, ZONE, TIME_S))
+    assert WWW in part.names
+    accept(cluster, ChangeZone(ZONE, (DeleteRRset(WWW, A),)), part)
+    assert WWW not in cluster.zone.nodes
+    accept(cluster, part, end)
+    assert ZONE not in cluster.state.signing
+
+
+def test_a_delegation_may_go_in_the_batch_that_ends_signing() -> None:
+    cluster = signed()
+    child = from_text("sub", ZONE)
+    accept(cluster, PutZone(child, SETTINGS))
+    delete = ChangeZone(ZONE, (DeleteRRset(child, NS),))
+    accept(cluster, BatchCommand((delete, UnsignZone(ZONE, TIME_S, force=True))))
+    assert cluster.zone.get(child, NS) is None
+
+
+def test_one_batch_may_create_sign_and_edit_a_zone() -> None:
+    cluster = machine.MemoryCluster(KEYRING)
+    accept(cluster, PutZone(from_text("example.net"), SETTINGS))
+    servers = rrset("sub", "NS", "ns.example.net.")
+    delete = ChangeZone(ZONE, (DeleteRRset(servers.name, NS),))
+    accept(cluster, BatchCommand((PutZone(ZONE, SETTINGS, (servers,)), SignZone(ZONE, KEY, TIME_S), delete)))
+    assert cluster.state.zones[ZONE].get(servers.name, NS) is None
+
+
+@pytest.mark.parametrize("day", [1, 9])
+def test_the_status_has_the_end_of_the_signature_that_expires_first(day: int) -> None:
+    """The problem ``signatures_end`` depends on it. By day 9, the leader renews the first signatures."""
+    cluster = signed()
+    accept(cluster, ChangeZone(ZONE, many(9)))
+    cluster.keep(TIME_S + 3600)
+    cluster.keep(TIME_S + day * DAY_S)
+    signatures = (present for present in cluster.zone.iter_rrsets() if present.type == RRSIG)
+    ends_s = [int.from_bytes(rdata[8:12], "big") for present in signatures for rdata in present.rdatas]
+    assert cluster.state.signing[ZONE].valid_until_s == min(ends_s)

@@ -136,6 +136,29 @@ def test_the_wait_for_the_old_ds_begins_again() -> None:
     assert cluster.state.signing[ZONE].next_s == now_s + HOUR_S
 
 
+def test_a_ds_that_was_asked_for_in_the_future_does_not_delay_a_roll_over() -> None:
+    cluster = SigningCluster()
+    cluster.do(SignZone(ZONE, KEY, TIME_S + YEAR_S))
+    cluster.keep(TIME_S + YEAR_S + DAY_S)
+    assert cluster.zone.get(ZONE, CDS) is not None
+    set_back(cluster, TIME_S)
+    cluster.do(RollKey(ZONE, NEW_KEY, TIME_S))
+    assert cluster.zone.get(ZONE, CDS) is not None
+    cluster.keep(TIME_S + 2 * HOUR_S)
+    assert cluster.step == "replace-ds"
+
+
+def test_a_ds_that_was_seen_in_the_future_does_not_stop_the_wait_for_the_new_key() -> None:
+    cluster = signed()
+    cluster.do(RollKey(ZONE, NEW_KEY, TIME_S + YEAR_S))
+    cluster.do(NoteDs(ZONE, TIME_S + YEAR_S, (KEY.tag,), HOUR_S))
+    now_s = TIME_S + DAY_S
+    set_back(cluster, now_s)
+    assert cluster.step == "publish"
+    cluster.keep(now_s + 2 * HOUR_S)
+    assert cluster.step == "replace-ds"
+
+
 def run_schedule(cluster: ServiceCluster, now_ms: int) -> None:
     cluster.now_ms = now_ms
     cluster.do(ApplySchedule(now_ms))

@@ -147,6 +147,7 @@ def _store_definition(draft: Draft, after: ServiceState, old: ServiceState | Non
     """Store the service, and let host names follow it: its own, and those that name it."""
     health_evaluation.store_service(draft, after)
     hosts.update_watches(draft, after.service.fqdn, old)
+    # A customer's host name outside its zones has no watchers, but a new ``family`` can still end its alert.
     if draft.state.watchers or after.hosts:
         draft.defined_publishers[after.service.fqdn] = None
 

@@ -1,7 +1,7 @@
 """Plays the scenarios of ``scenarios/*.txt`` over the pure code; the words are those of ``Player``'s methods.
 
 The first line of a scenario says the rule it shows. ``a`` to ``f`` are the endpoints 192.0.2.1 and on, ``u`` to ``z``
-2001:db8::1 and on.
+2001:db8::1 and on. ``p`` and ``q`` are host names in the zone of the service.
 """
 
 import shlex
@@ -11,11 +11,14 @@ from typing import Any
 import pytest
 
 from node.dns.explain import explain
-from node.health.check import Check
+from node.health.check import NO_CHECK, Check
 from node.health.fail_open import read_fail_open
 from node.health.flap_damping import FlapLimit, read_failback
 from node.health.service import Endpoint, Service
 from node.health.verdict import read_rule
+from node.notify.muting import MutedEvents
+from node.notify.schedule import matching_events
+from node.notify.settings import Receiver, Webhook
 from node.state.endpoints import current_selection
 from node.state.explanation_types import EndpointExplanation
 from node.state.model.command import (
@@ -39,17 +42,20 @@ from node.state.model.command_types import (
     WithdrawnVote,
     WithdrawVotes,
 )
+from node.state.notification import event_name
 from node.state.state import Refused, ServiceState
 from node.util.field_types import typed_duration
-from node.zone.name import from_text, to_text
-from node.zone.rrset import AAAA, A
+from node.zone.name import Name, from_text, to_text
+from node.zone.rrset import AAAA, A, type_from_text
 from tests.support.documents import ROOT, blocks
+from tests.support.state.hosts import pool, record, unvalidated
 from tests.support.state.strategies import WWW, ZONE, TimedState, endpoint_keys
 
 SCENARIOS = sorted((Path(__file__).parent / "scenarios").glob("*.txt"))
-LETTERS = {letter: f"192.0.2.{number}" for number, letter in enumerate("abcdef", 1)} | {
-    letter: f"2001:db8::{number}" for number, letter in enumerate("uvwxyz", 1)
-}
+IPV4 = {letter: f"192.0.2.{number}" for number, letter in enumerate("abcdef", 1)}
+IPV6 = {letter: f"2001:db8::{number}" for number, letter in enumerate("uvwxyz", 1)}
+LETTERS = IPV4 | IPV6 | {letter: f"{letter}.example.org" for letter in "pq"}
+RECEIVER = Receiver("ops", Webhook("https://hooks.example.net/"))
 _NUMBERS = {
     "max_answers": "max_answers",
     "ttl": "ttl",
@@ -58,12 +64,31 @@ _NUMBERS = {
 }
 
 
+def read_endpoint(word: str) -> Endpoint:
+    """Read ``a``, ``a@2`` with a priority, or ``a/fra`` with a site."""
+    rest, _, site = word.partition("/")
+    letter, _, priority = rest.partition("@")
+    return Endpoint(unvalidated(LETTERS[letter]), priority=int(priority or 1), site=site)
+
+
+def make_votes(fqdn: Name, letters: str, word: str) -> tuple[HealthVote, ...]:
+    """Return votes. ``busy`` is down, but accepts connections. ``blind`` is down, from a node that reaches nothing."""
+    assert word in ("up", "down", "busy", "blind")
+    return tuple(
+        HealthVote(
+            fqdn, LETTERS[letter], word == "up", is_blind=word == "blind", accepts_connections=word == "busy"
+        )
+        for letter in letters
+    )
+
+
 class Player(TimedState):
     """One cluster; each method is a word of the scenarios."""
 
     def __init__(self) -> None:
         super().__init__()
         self._is_refused = False
+        self._next_alert = 0
 
     @property
     def known(self) -> ServiceState:
@@ -86,20 +111,15 @@ class Player(TimedState):
         self.do(Seed(members, (PutZone(ZONE, ZoneSettings((from_text("ns.example.org"),), WWW)),)))
 
     def service(self, *words: str) -> None:
-        """``service a b@2 rule=any fail_open=0``: endpoints with priorities, and settings"""
-        endpoints = [
-            Endpoint(LETTERS[w[0]], priority=int(w[2:] or 1))
-            for w in words
-            if "=" not in w and w != "allow-empty"
-        ]
+        """``service a b@2 c/fra rule=any fail_open=0``: endpoints with priorities or sites, and settings"""
+        endpoints = [read_endpoint(word) for word in words if "=" not in word and word != "allow-empty"]
         fields: dict[str, Any] = {}
         check = Check("tcp", 80)
         for key, _, value in (word.partition("=") for word in words if "=" in word):
             if key == "rule":
                 fields[key] = read_rule(value)
             elif key == "check":
-                check = Check("push", 0)
-                assert value == "push"
+                check = {"push": Check("push", 0), "none": NO_CHECK}[value]
             elif key == "fail_open":
                 fields[key] = read_fail_open(int(value) if value.isdigit() else value)
             elif key == "flaps":
@@ -107,7 +127,7 @@ class Player(TimedState):
             elif key == "failback":
                 fields[key] = read_failback(typed_duration(value))
             elif key == "fallback":
-                fields |= {"fallback": (value,), "when_down": "fallback"}
+                fields |= {"fallback": (unvalidated(value),), "when_down": "fallback"}
             else:
                 number = bool(int(value)) if key == "separate_families" else value
                 fields[_NUMBERS.get(key, key)] = int(value) if key in _NUMBERS and number == value else number
@@ -116,14 +136,22 @@ class Player(TimedState):
             allow_empty="allow-empty" in words,
         )
 
+    def register(self, host: str, letters: str = "") -> None:
+        """``register p abu``: the host name has these addresses from now on; without any, it is deleted"""
+        for type_, family in (("A", IPV4), ("AAAA", IPV6)):
+            addresses = [family[letter] for letter in letters if letter in family]
+            if addresses or self.state.zones[ZONE].get(from_text(LETTERS[host]), type_from_text(type_)):
+                self.do(record(LETTERS[host], type_, *addresses))
+
+    def pool(self, host: str, letters: str, word: str) -> None:
+        """``pool p ab down``: the host name is another service, on whose endpoints every node casts this vote"""
+        self.do(pool(LETTERS[host], *(LETTERS[letter] for letter in letters)))
+        for member in self.state.members:
+            self.do(CastVotes(member.name, make_votes(from_text(LETTERS[host]), letters, word)))
+
     def vote(self, node: str, letters: str, word: str) -> None:
-        """``vote n1 ab down``: in one entry. ``busy`` is down, but accepts connections."""
-        assert word in ("up", "down", "busy")
-        votes = tuple(
-            HealthVote(WWW, LETTERS[letter], word == "up", accepts_connections=word == "busy")
-            for letter in letters
-        )
-        self.do(CastVotes(node, votes))
+        """``vote n1 ab down``: in one entry; see ``make_votes``"""
+        self.do(CastVotes(node, make_votes(WWW, letters, word)))
 
     def all(self, letters: str, word: str) -> None:
         """``all a down``: every node casts this vote"""
@@ -154,6 +182,14 @@ class Player(TimedState):
         assert word in ("up", "down")
         self.do(SetOverrides(self._places(letters), "up" if word == "up" else "down"))
 
+    def site(self, site: str, kind: str, letters: str, seconds: str = "0") -> None:
+        """``site fra drain ab 30``: drain a whole site, or force it ``down``; the request found these endpoints"""
+        assert kind in ("drain", "down")
+        until_ms = self.now_ms + int(seconds) * 1000 if int(seconds) else 0
+        self.do(
+            SetOverrides(self._places(letters), "drain" if kind == "drain" else "down", until_ms, sites=(site,))
+        )
+
     def release(self, letters: str) -> None:
         self.do(ClearOverrides(self._places(letters)))
 
@@ -177,6 +213,10 @@ class Player(TimedState):
         self.do(ApplySchedule(self.now_ms))
         self.now_ms += int(seconds) * 1000
         self.do(ApplySchedule(self.now_ms))
+
+    def clock(self, seconds: str) -> None:
+        """``clock -86400``: set the clocks forward or back, without applying the schedule"""
+        self.now_ms += int(seconds) * 1000
 
     def refused(self, *words: str) -> None:
         """``refused drain a``: the rest of the line is refused, and changes nothing but the index"""
@@ -221,6 +261,22 @@ class Player(TimedState):
         """``told service.down 1``: check the number of events of this kind since the last such check"""
         assert int(count) == self.kinds.count(kind)
         self.kinds = [each for each in self.kinds if each != kind]
+
+    def event(self, kind: str, key: str, *words: str) -> None:
+        """``event maintenance.ended down a b``: check a value of the newest event of this kind"""
+        *_, newest = (event for _, event in sorted(self.state.events.items()) if event.kind == kind)
+        assert newest.data.get(key, "").split() == [LETTERS.get(word, word) for word in words]
+
+    def alerts(self, *words: str) -> None:
+        """``alerts endpoint.down:a service.down``, ``alerts nothing``: what a receiver got since the last such check"""
+        letters = {key: letter for letter, key in LETTERS.items()}
+        sent = []
+        for _, event in matching_events(self.state, RECEIVER, self._next_alert, MutedEvents()):
+            if event.data.get("service") == to_text(WWW):
+                endpoint = event.data.get("endpoint")
+                sent.append(f"{event_name(event)}:{letters[endpoint]}" if endpoint else event_name(event))
+        self._next_alert = self.state.events_next
+        assert sorted(sent) == sorted(word for word in words if word != "nothing")
 
     def play(self, words: list[str]) -> None:
         getattr(self, words[0])(*words[1:])

@@ -15,6 +15,7 @@ from node.state.model.command import CastVotes, ClearVotes, Entry, HealthVote, M
 from node.state.model.command_types import ApplySchedule, WithdrawnVote, WithdrawVotes
 from node.state.state import EndpointState, State
 from node.zone.name import from_text
+from tests.support.state.hosts import LB, HostCluster, unchecked
 from tests.support.state.machine import SETTINGS, ZONE, MemoryCluster, service
 
 NODES = ("ns1", "ns2", "ns3")
@@ -98,3 +99,35 @@ def test_withdrawn_vote_stays_only_without_a_verdict(
     cluster.do(ClearVotes("ns1"))
     (row,) = rows(cluster.state)
     assert [name for name, _ in row.withdrawn_votes] == expected
+
+
+@pytest.mark.parametrize("format_", [1, 2])
+def test_host_name_loses_an_address_that_only_the_lost_node_found(format_: int) -> None:
+    cluster = HostCluster()
+    cluster.state = msgspec.structs.replace(cluster.state, format=format_)
+    cluster.do(unchecked("www.example.org", LB))
+    cluster.agree("www.example.org", SERVER)
+    cluster.report("www.example.org", ns2="192.0.2.2 192.0.2.3", ns3="192.0.2.2 192.0.2.4")
+    assert cluster.answer("www.example.org") == SERVER
+    cluster.do(ClearVotes("ns1"))
+    assert cluster.answer("www.example.org") == "192.0.2.2"
+
+
+def test_alert_does_not_count_the_vote_of_a_removed_node_that_is_still_stored() -> None:
+    names = sorted(from_text(f"s{number}", ZONE) for number in range(EVALUATED_MAX + 1))
+    services = tuple(service(SERVER, fqdn=name) for name in names)
+    down = (HealthVote(names[-1], SERVER, False),)
+    cluster = MemoryCluster()
+    cluster.do(Seed(tuple(map(Member, NODES)), (), services))
+    cluster.do(CastVotes("ns1", down))
+
+    others = tuple(ClusterNode(name, f"{name}:7300", "voter") for name in NODES[1:])
+    cluster.state = change_members(
+        cluster.state, cluster.state.index + 1, others, b"", 1_000, cluster.keyring
+    ).state
+    assert cluster.state.evaluate_from == names[-1]
+
+    cluster.do(CastVotes("ns2", down))
+    events = cluster.do(CastVotes("ns3", down)).changed.events
+    (alert,) = (event for event in events if event.kind == "verdict.changed")
+    assert alert.data["votes"] == "2"

@@ -6,7 +6,8 @@ from types import FrameType
 import msgspec
 import pytest
 
-from node.health.service import Endpoint
+from node.dns.explain import explain
+from node.health.service import Endpoint, HostName
 from node.state.apply.push_targets import TARGET
 from node.state.model.command import (
     CastVotes,
@@ -15,6 +16,7 @@ from node.state.model.command import (
     DeleteEndpoint,
     DeleteService,
     DeleteZone,
+    FirstHealth,
     HealthVote,
     Member,
     PutEndpoint,
@@ -26,6 +28,7 @@ from node.state.model.command_types import DeleteRRset, Prerequisite, PutRRset, 
 from node.state.state import Accepted, Refused
 from node.zone.name import Name, from_text
 from node.zone.rrset import AAAA, A, make_rrset
+from tests.support.state.hosts import LB, ORG, HostCluster, pool
 from tests.support.state.machine import SETTINGS, WWW, ZONE, MemoryCluster, seeded, service
 
 IP1, IP2, IP3 = (bytes((192, 0, 2, each)) for each in (1, 2, 3))
@@ -248,3 +251,50 @@ def test_invalid_names_are_refused(cluster: MemoryCluster, bad: bytes) -> None:
         assert isinstance(result, Refused)
         assert result.code == "invalid"
         assert cluster.state == msgspec.structs.replace(before, index=before.index + 1)
+
+
+def test_service_cannot_move_to_a_zone_below_ours_that_is_not_delegated() -> None:
+    cluster = HostCluster()
+    created = pool("www.shop.example.org", "192.0.2.1")
+    cluster.do(created)
+    moved = msgspec.structs.replace(created.service, zone=from_text("shop.example.org"))
+    assert "belongs to another zone" in cluster.refusal(PutService(moved))
+
+
+def test_push_target_loses_the_addresses_of_a_service_that_moves_to_another_zone() -> None:
+    cluster = HostCluster()
+    former_zone = from_text("example.net")
+    created = pool("www.shop.example.net", "192.0.2.1")
+    cluster.do(TARGET.put(Target("bind", "rfc2136", zones=(former_zone,))))
+    cluster.do(created)
+    cluster.do(PutService(msgspec.structs.replace(created.service, zone=from_text("shop.example.net"))))
+    (removed,) = cluster.state.deliveries["bind"].removed_records
+    assert removed.zone == former_zone
+    assert removed.rdata == IP1
+
+
+def test_empty_service_of_a_push_target_does_not_disturb_explanations() -> None:
+    cluster = HostCluster()
+    cluster.do(pool("www.example.org", "192.0.2.1"))
+    cluster.do(pool("www.example.net"))
+    (endpoint,) = explain(cluster.state, WWW, A).endpoints
+    assert endpoint.published
+
+
+def test_restored_endpoint_waits_for_no_failback_if_the_service_has_none() -> None:
+    cluster = HostCluster()
+    health = (FirstHealth("192.0.2.1", "up", hold="failback"), FirstHealth("192.0.2.2", "up"))
+    restored = pool("www.example.org", "192.0.2.1", "192.0.2.2")
+    cluster.do(msgspec.structs.replace(restored, first_health=health))
+    assert cluster.answer("www.example.org") == "192.0.2.1 192.0.2.2"
+
+
+def test_address_of_a_limited_host_name_stays_limited_while_an_administrator_replaces_the_name() -> None:
+    cluster = HostCluster()
+    cluster.do(pool("www.example.org", "192.0.2.9"))
+    cluster.do(PutEndpoint(WWW, Endpoint(HostName(LB))), (ORG,))
+    cluster.agree("www.example.org", "192.0.2.1")
+    cluster.vote("www.example.org", "192.0.2.1", up=True)
+    cluster.do(pool("www.example.org", "192.0.2.2"))
+    assert cluster.answer("www.example.org") == "192.0.2.1 192.0.2.9"
+    assert cluster.state.services[WWW].limited == ("192.0.2.1",)

@@ -156,6 +156,7 @@ def _delete_alias(draft: Draft, apex: Name, name: Name) -> None:
     """Forget an ALIAS. The command has removed its addresses already."""
     old = draft.state.aliases.get(name)
     if old is None or old.zone != apex:
+        # A row of the same name may belong to a zone below the secondary one, and must stay.
         return  # the ALIAS was in a secondary zone
     charge(_DELETION_STEPS)
     draft.put_row("aliases", name, None)

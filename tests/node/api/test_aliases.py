@@ -1,14 +1,18 @@
 """ALIAS records in the APIs."""
 
+import asyncio
 import time
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
+from node.api.first_addresses import add_first_addresses
+from node.api.http.http_types import Identity
 from node.imports.zone_file import SINGLE_ENTRY_CHANGES_MAX
 from node.probe.hosts.host_lookups import HostLookups
-from node.state.model.command import ChangeZone
-from node.state.model.command_types import PutRRset
+from node.state.model.command import ChangeZone, Command, CommitImport, PutZone, StageImport
+from node.state.model.command_types import AddRdatas, PutRRset
 from node.state.state import State
 from node.util.egress import EgressPolicy
 from node.zone.name import from_text
@@ -16,7 +20,7 @@ from tests.support.api import forms
 from tests.support.api.authentication import bearer, with_token
 from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.probe.resolvers import StubResolver
-from tests.support.state.machine import ZONE, rrset
+from tests.support.state.machine import SETTINGS, ZONE, rrset
 from tests.support.state.quotas import quota
 
 SHOP = from_text("shop.example.org")
@@ -57,6 +61,43 @@ def test_the_target_is_looked_up_before_the_commit(cluster: FakeCluster) -> None
         ]
         api.put(f"/v1/zones/{zone}/file", content="\n".join(lines))
         assert api.get(f"/v1/zones/{zone}/rrsets/@/ALIAS").json()["addresses"] == ["198.51.100.2"]
+
+
+_TO_CDN = rrset("app", "ALIAS", "cdn.example.net.")
+
+
+@pytest.mark.parametrize(
+    ("command", "is_looked_up"),
+    [
+        (PutZone(_TO_CDN.name, SETTINGS, (_TO_CDN,)), True),
+        (ChangeZone(ZONE, (PutRRset(_TO_CDN),)), True),
+        (ChangeZone(ZONE, (AddRdatas(_TO_CDN),)), True),
+        (CommitImport(ZONE, "staged", 1), True),
+        (ChangeZone(ZONE, (PutRRset(replace(_TO_CDN, disabled=True)),)), False),
+        (ChangeZone(ZONE, (PutRRset(replace(_TO_CDN, rdatas=())),)), False),
+        (CommitImport(ZONE, "expired", 1), False),
+        (CommitImport(_TO_CDN.name, "staged", 1), False),
+    ],
+    ids=["new zone", "put", "add", "import", "disabled", "empty", "expired import", "import of another zone"],
+)
+def test_which_writes_look_up_a_target(api: Api, command: Command, is_looked_up: bool) -> None:
+    resolver = StubResolver()
+    resolver.put("cdn.example.net", "198.51.100.2")
+    api.context.prober.lookups.resolver = resolver
+    api.cluster.do(StageImport("staged", ZONE, 0, (PutRRset(_TO_CDN),)))
+    completed, _ = asyncio.run(add_first_addresses(api.context, Identity("admin", ("admin",)), command))
+    assert ("cdn.example.net" in dict(completed.first_addresses)) == is_looked_up
+
+
+def test_only_changed_aliases_count_towards_the_limit_of_a_client(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.api.first_addresses.LIMITED_ALIASES_MAX", 0)
+    api = with_token(cluster, "records:write zone=example.org")
+    path = f"{RRSETS}/shop.example.org/ALIAS"
+    assert api.put(path, json={"rdatas": ["lb.example.net."], "ttl": 60}, headers=bearer()).is_success
+    changed = api.put(path, json={"rdatas": ["lb.example.net."], "ttl": 30}, headers=bearer())
+    assert "at most 0 ALIAS records" in changed.json()["detail"]
 
 
 def test_a_token_for_one_name(cluster: FakeCluster) -> None:

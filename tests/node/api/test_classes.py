@@ -1,8 +1,11 @@
 """Client classes in the API and the dashboard."""
 
+from node.state.apply.classes import CLASS
+from node.state.model.class_types import ClientClass
 from node.zone.class_map import make_layer
+from tests.support.api.authentication import bearer, with_token
 from tests.support.api.classes import LAYER, map_body
-from tests.support.api.fake_cluster import Api
+from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.forms import send
 from tests.support.api.pages import text
 from tests.support.api.previews import commit
@@ -33,6 +36,15 @@ def test_records_of_a_class(api: Api) -> None:
     assert [
         api.call("DELETE", each).status_code for each in ("/v1/classes/office", RECORDS, "/v1/classes/office")
     ] == [409, 200, 200]
+
+
+def test_client_of_one_zone_learns_the_class_of_an_address_but_not_its_network(cluster: FakeCluster) -> None:
+    cluster.do(CLASS.put(ClientClass("office", ("10.0.0.0/8",))))
+    api = with_token(cluster, "read zone=example.org")
+    for address, finding in (("10.1.2.3", "is in the class office"), ("11.1.2.3", "is in no class")):
+        explained = api.get(f"/v1/explain?name=www.example.org&from={address}", headers=bearer()).text
+        assert f'"{address} {finding}"' in explained
+        assert ".0.0.0/" not in explained
 
 
 def test_maps(api: Api) -> None:

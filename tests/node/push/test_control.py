@@ -4,10 +4,11 @@ import asyncio
 
 from node.state.apply.push_targets import TARGET
 from node.state.model.command import PutService
-from node.state.model.command_types import ControlPush, ReportPush
+from node.state.model.command_types import ControlPush, RecordFailure, ReportPush
 from node.state.state import Delivery
 from tests.support.push.memory_target import (
     WWW,
+    ZONE,
     A,
     Log,
     MemoryServer,
@@ -92,3 +93,16 @@ def test_deleted_target_leaves_nothing_to_a_new_one():
     assert log.do(ReportPush("far", "ns1", 2, True)).result.code == "not-found"
     log.do(TARGET.put(target()))
     assert "far" not in log.state.deliveries
+
+
+def test_target_needs_a_name():
+    assert Log().do(TARGET.put(target(""))).result.code == "invalid"
+
+
+def test_event_about_a_refused_zone_names_no_record():
+    log = Log(TARGET.put(target()))
+    failures = (RecordFailure(ZONE, ZONE, 0, "NOTAUTH"),)
+    (event,) = log.do(ReportPush("far", "ns1", 2, True, failures=failures, failed=1)).changed.events
+    assert event.data["failed_zone"] == "example.org."
+    assert "name" not in event.data
+    assert "type" not in event.data

@@ -37,11 +37,13 @@ from node.state.model.command_types import (
     DeleteRRset,
     EndpointKey,
     PutRRset,
+    RecordFailure,
     ReportPush,
     SetOverrides,
 )
 from node.state.rendezvous import rendezvous_order
 from node.state.state import Delivery, PushAttempt
+from node.state.terms import UNWRITABLE
 from node.state.texts.problems import describe_delivery
 from node.zone.name import from_text, to_text
 from node.zone.rrset import DNAME, NS, SOA, RRset, make_rrset
@@ -258,6 +260,29 @@ def test_deleted_zone_stays_on_target() -> None:
     assert [name for name, _ in apply_desired(present, desired_of(log))] == [from_text("static2", ZONE)]
     sync(log)
     assert log.state.deliveries["far"].removed_records == ()
+
+
+def test_records_of_a_deleted_zone_are_remembered_across_pushes() -> None:
+    log = Log(TARGET.put(target(records="all")), zones=True)
+    log.do(*step("static", 1))
+    present = sync(log)
+    assert present
+    log.do(DeleteZone(ZONE))
+    sync(log)
+    log.do(PutZone(ZONE, SETTINGS))
+    assert apply_desired(present, desired_of(log)) == {}
+
+
+@pytest.mark.parametrize(("code", "is_repeated"), [("refused", True), (UNWRITABLE, False)])
+def test_removal_is_repeated_only_while_the_target_lacks_a_change(code: str, is_repeated: bool) -> None:
+    """An unwritable RRset is correct on the target, which would only refuse its next change."""
+    log = Log(TARGET.put(target(records="all")), zones=True)
+    log.do(*step("static", 1))
+    sync(log)
+    log.do(ChangeZone(ZONE, (REMOVAL,)))
+    failures = (RecordFailure(ZONE, WWW, A, code),)
+    log.do(ReportPush("far", "ns1", log.state.index, ok=True, failures=failures, failed=1))
+    assert ((REMOVAL.name, A) in desired_of(log)) == is_repeated
 
 
 @pytest.mark.parametrize(

@@ -20,9 +20,11 @@ from node.state.model.command import (
     CommitImport,
     DeleteService,
     DeleteZone,
+    Member,
     PutEndpoint,
     PutService,
     PutZone,
+    Seed,
     StageImport,
 )
 from node.state.model.command_types import (
@@ -150,6 +152,22 @@ def test_deleting_an_alias_never_deletes_a_service(cluster: MemoryCluster) -> No
 def test_quota(aliased: MemoryCluster) -> None:
     accept(aliased, quota(aliases=2, services=0), change(PutRRset(rrset("a", "ALIAS", "www"))))
     assert "3 aliases" in refusal(aliased, change(PutRRset(rrset("b", "ALIAS", "www"))))
+
+
+def test_a_new_cluster_takes_more_aliases_than_the_default_quota(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nobody can raise a quota before the cluster exists."""
+    monkeypatch.setitem(DEFAULTS["zone"], "aliases", 0)
+    cluster = MemoryCluster()
+    accept(cluster, Seed((Member("ns1"),), (PutZone(ZONE, SETTINGS, (TO_LB,)),)))
+    assert SHOP in cluster.state.aliases
+    assert "2 aliases" in refusal(cluster, change(PutRRset(rrset("a", "ALIAS", "shop"))))
+
+
+def test_a_new_alias_gets_no_addresses_from_one_that_the_same_change_deletes(aliased: MemoryCluster) -> None:
+    to_shop = rrset("a", "ALIAS", "shop")
+    applied = aliased.do(change(PutRRset(to_shop), DeleteRRset(SHOP, ALIAS)))
+    assert set(applied.state.aliases) == {to_shop.name}
+    assert addresses(aliased, to_shop.name) == []
 
 
 def test_the_default_quota_keeps_entries_short() -> None:
@@ -334,6 +352,19 @@ def test_a_secondary_zone_keeps_the_address_beside_a_deleted_alias(cluster: Memo
     accept(cluster, FinishRefresh(ZONE, index, 7, 8, (DeleteRRset(SHOP, ALIAS),)))
     assert cluster.state.zones[ZONE].get(SHOP, ALIAS) is None
     assert addresses(cluster) == ["192.0.2.80"]
+
+
+def test_a_secondary_zone_with_an_alias_can_be_deleted(cluster: MemoryCluster) -> None:
+    transfer(cluster, TO_LB)
+    assert SHOP in cluster.state.zones[ZONE].aliases
+    accept(cluster, DeleteZone(ZONE))
+    assert ZONE not in cluster.state.zones
+
+
+def test_deleting_a_secondary_zone_keeps_the_alias_of_a_zone_below_it(cluster: MemoryCluster) -> None:
+    transfer(cluster, TO_LB)
+    accept(cluster, PutZone(SHOP, SETTINGS, (TO_LB,)), DeleteZone(ZONE))
+    assert cluster.state.aliases[SHOP].zone == SHOP
 
 
 def test_a_loop_does_not_prevent_promotion(cluster: MemoryCluster) -> None:

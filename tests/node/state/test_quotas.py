@@ -31,7 +31,7 @@ from node.state.model.command import (
     PutZone,
     StageImport,
 )
-from node.state.model.command_types import DeleteRRset, LeaseRequest, PutRRset, SignZone
+from node.state.model.command_types import DeleteRRset, LeaseRequest, PutRRset, SignZone, UnsignZone
 from node.state.model.quota_types import ALL, Quota
 from node.state.model.secondary_types import FinishRefresh, FollowCatalog, SecondaryZone
 from node.state.quota_limits import zone_limits
@@ -41,7 +41,7 @@ from node.zone.lease import LeaseKey
 from node.zone.name import format_name, from_text
 from node.zone.rrset import TXT, RRset
 from raft.formats import FORMAT
-from tests.support.state.commands import SHOP, accept, restored
+from tests.support.state.commands import SHOP, accept, refusal, restored
 from tests.support.state.examples import _ZONE_KEY, KEYRING
 from tests.support.state.machine import SETTINGS, WWW, ZONE, MemoryCluster, rrset, service
 from tests.support.state.quotas import quota
@@ -166,6 +166,49 @@ def test_import_may_add_before_it_deletes(cluster: MemoryCluster) -> None:
 @pytest.mark.parametrize("limits", [{"writes_per_s": 5}, {"records": -1}])
 def test_invalid_quotas(cluster: MemoryCluster, limits: dict[str, int]) -> None:
     assert isinstance(cluster.do(quota(**limits)).result, Refused)
+
+
+def test_rate_must_allow_some_writes(cluster: MemoryCluster) -> None:
+    assert "from 1 to" in refusal(cluster, QUOTA.put(Quota("client", "ci", (("writes_per_s", 0),))))
+
+
+_SIGN = SignZone(ZONE, _ZONE_KEY, 1_700_000_000)
+_CREATE = PutZone(ZONE, SETTINGS, tuple(change.rrset for change in puts("a", 5)))
+
+
+@pytest.fixture(name="empty")
+def _empty(cluster: MemoryCluster) -> MemoryCluster:
+    """A cluster that can sign zones, and has none."""
+    cluster.keyring = KEYRING
+    accept(cluster, DeleteService(WWW), DeleteZone(ZONE))
+    return cluster
+
+
+def test_signatures_of_a_new_zone_count_once(empty: MemoryCluster) -> None:
+    create_signed = BatchCommand((_CREATE, _SIGN))
+    accept(empty, create_signed)
+    signed_bytes = used(empty, "bytes")
+    accept(empty, DeleteZone(ZONE), quota(bytes=signed_bytes), create_signed)
+    assert empty.state.zones[ZONE].is_signed
+
+
+def test_new_zone_needs_no_quota_for_signatures_of_the_zone_that_it_replaces(
+    empty: MemoryCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(
+        "node.state.apply.signing.SIGNED_NAMES_MAX", 3
+    )  # signatures are removed in several entries
+    large = ChangeZone(ZONE, puts("b", 20))
+    accept(empty, _CREATE, large, _SIGN, UnsignZone(ZONE, _SIGN.now_s, force=True))
+    assert empty.state.signing[ZONE].step == "unsign"
+    accept(empty, quota(bytes=used(empty, "bytes")))
+    accept(empty, BatchCommand((DeleteZone(ZONE), PutZone(ZONE, SETTINGS), _SIGN)))
+    assert empty.state.zones[ZONE].is_signed
+
+
+def test_batch_can_delete_the_zone_that_it_creates_and_signs(empty: MemoryCluster) -> None:
+    accept(empty, BatchCommand((_CREATE, _SIGN, DeleteZone(ZONE))))
+    assert ZONE not in empty.state.zones
 
 
 def test_rate_has_a_burst_and_a_debt() -> None:

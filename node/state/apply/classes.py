@@ -301,19 +301,17 @@ def _search_map(data: bytes) -> class_map.StackSearch:
 
 def healthy_sites(service_state: ServiceState) -> dict[str, list[str]]:
     """Return the published addresses of a service by site, without those that are published although they are down."""
-    down = {
-        address
+    verdicts: dict[str, str] = {
+        address: service_state.frozen_verdicts.get(address, endpoint_state.verdict)
         for address, endpoint_state in service_state.endpoints
-        if service_state.frozen_verdicts.get(address, endpoint_state.verdict) == "down"
     }
-    down -= {
-        address for address, override in effective_overrides(service_state).items() if override.kind == "up"
-    }
+    overrides = effective_overrides(service_state)
+    verdicts |= {address: override.kind for address, override in overrides.items() if override.kind != "drain"}
     sites: dict[str, list[str]] = {}
     published = set(service_state.published)
     own = ((endpoint, endpoint.key) for endpoint in checked_service(service_state).endpoints)
     for endpoint, address in chain(own, iter_shared_addresses(service_state)):
-        if endpoint.site and address in published and address not in down:
+        if endpoint.site and address in published and verdicts.get(address) != "down":
             sites.setdefault(endpoint.site, []).append(address)
     return sites
 

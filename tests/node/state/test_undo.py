@@ -390,6 +390,7 @@ def test_undo_of_deleted_records_skips_the_addresses_of_a_later_service(cluster:
     accept(cluster, put(OTHER_ADDRESS, TEXT))
     index = write(cluster, delete(OTHER_ADDRESS), delete(TEXT))
     accept(cluster, PutService(SHOP_SERVICE))
+    assert "left shop.example.org A" in preview(cluster, index)
     undo(cluster, index)
     assert cluster.state.zones[ZONE].get(SHOP, TXT) == TEXT
     assert cluster.addresses(A, SHOP) == ADDRESS.rdatas

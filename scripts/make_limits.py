@@ -21,6 +21,7 @@ LIMITS = {
         "zone.rrset:RDATAS_MAX": "Records in one RRset",
         "zone.rrset:MESSAGE_BYTES_MAX": "Size of a DNS message, into which an RRset must fit",
         "state.apply.zones:TYPES_MAX": "Record types at one name",
+        "state.apply.zones:NSEC3_OWNER_BYTES_MAX": "Size of all records at a name that has an NSEC3 record",
         "zone.rrset:COMMENT_CHARACTERS_MAX": "Length of a record's comment",
         "state.apply.leases:LEASE_S_MAX": "Lifetime of a record that expires automatically",
         "dns.lookup:STEPS_MAX": "CNAME and DNAME records that a node follows to answer one query",

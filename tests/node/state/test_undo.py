@@ -386,6 +386,12 @@ def test_undo_ends_the_drain_of_an_address_that_has_left_its_host_name(cluster: 
     assert not cluster.state.services[WWW].overrides
 
 
+def test_nothing_is_left_to_undo_of_an_address_that_a_service_has_replaced(cluster: MemoryCluster) -> None:
+    index = write(cluster, put(OTHER_ADDRESS))
+    write(cluster, delete(OTHER_ADDRESS), PutService(SHOP_SERVICE))
+    assert preview(cluster, index) == []
+
+
 def test_undo_of_deleted_records_skips_the_addresses_of_a_later_service(cluster: MemoryCluster) -> None:
     accept(cluster, put(OTHER_ADDRESS, TEXT))
     index = write(cluster, delete(OTHER_ADDRESS), delete(TEXT))

@@ -20,7 +20,7 @@ from node.api_types.status import ClusterStatus
 from node.cli import terminal
 from node.cli.api_address import load_config
 from node.cli.errors import ExitCode, Failure, os_reason, usage
-from node.cli.machine.atomic_files import PRIVATE, is_special, is_standard_output, replacing
+from node.cli.machine.atomic_files import PRIVATE, is_standard_output, replacing
 from node.cli.main import Group
 from node.cli.options import client_options, output_options
 from node.cli.output import Printer, size, write_stderr
@@ -45,10 +45,9 @@ def save(path: Path, fetch: Fetch) -> "tuple[BackupHeader, SnapshotSummary, int]
     """
     if path.is_dir():
         raise usage(f"{path} is a directory", "qdns backup create FILE")
-    if is_special(path):
-        with _write_errors(path), path.open("wb") as device:
-            return send(fetch, device)
     with _write_errors(path), replacing(path, PRIVATE) as file:
+        if not file.readable():  # a device or pipe
+            return send(fetch, file)
         return _fetch_verified(file, fetch)
 
 

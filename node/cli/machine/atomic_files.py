@@ -1,19 +1,20 @@
 """Write several files, or none if one of them fails.
 
-Devices, pipes and sockets are written to and never replaced. Symbolic links are followed.
+Devices, pipes and sockets are written to and never replaced. Symbolic links are followed, as far as ``links.py``
+allows.
 """
 
 import contextlib
 import errno
 import os
 import secrets
-import stat
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import BinaryIO
 
 from node.cli.errors import ExitCode, Failure, os_reason
+from node.cli.machine.links import resolve_path
 from node.util.files import sync_folder
 
 PRIVATE = 0o600
@@ -33,47 +34,49 @@ def is_standard_output(path: Path) -> bool:
     return str(path) in ("-", "/dev/stdout")
 
 
-def is_special(path: Path) -> bool:
-    """Check whether a path is a device, a pipe or a socket."""
-    try:
-        mode = path.stat().st_mode
-    except OSError:
-        return False
-    return not (stat.S_ISREG(mode) or stat.S_ISDIR(mode))
-
-
-def open_new(path: Path, mode: int = PRIVATE) -> BinaryIO:
-    """Create a file, or open a device or pipe. Raises ``OSError``."""
-    if is_special(path):
-        return path.open("wb")
-    return open(os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, mode), "w+b")  # noqa: PTH123 - no mode there
+@contextlib.contextmanager
+def open_new(path: Path) -> Iterator[BinaryIO]:
+    """Create a file with mode 0600, or open a device or pipe. Raises ``OSError``."""
+    with contextlib.ExitStack() as descriptors:
+        target = resolve_path(path, descriptors)
+        if target.device is not None:
+            yield descriptors.enter_context(os.fdopen(target.device, "wb", closefd=False))
+        elif os.path.lexists(path):  # also a link to a file that is missing
+            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path))
+        else:
+            yield descriptors.enter_context(_create(target.name, PRIVATE, target.folder))
 
 
 @contextlib.contextmanager
 def replacing(path: Path, mode: int = PUBLIC) -> Iterator[BinaryIO]:
     """Open a temporary file that replaces ``path`` after it is complete and synced.
 
-    After an error ``path`` is unchanged, unless it is a device or pipe. Raises ``OSError``.
+    A device or pipe is opened itself, and only for writing. Any other ``path`` is unchanged after an error.
+    Raises ``OSError``.
     """
-    if is_special(path):
-        with open_new(path) as file:
-            yield file
-        return
-    target = Path(os.path.realpath(path))
-    if target.is_symlink():  # ``realpath`` returns a link only if the links form a loop
-        raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), str(path))
-    # A rename is atomic only within one file system, so the temporary file is beside the target.
-    temporary = target.with_name(f".qdns-{secrets.token_hex(8)}")
-    try:
-        with open_new(temporary, mode) as file:
-            os.fchmod(file.fileno(), mode)  # the umask may have removed bits
-            yield file
-            file.flush()
-            os.fsync(file.fileno())
-        temporary.replace(target)
-        sync_folder(target.parent)
-    finally:
-        temporary.unlink(missing_ok=True)
+    with contextlib.ExitStack() as descriptors:
+        folder, name, device = resolve_path(path, descriptors)
+        if device is not None:
+            yield descriptors.enter_context(os.fdopen(device, "wb", closefd=False))
+            return
+        # A rename is atomic only within one file system, so the temporary file is beside the target.
+        temporary = f".qdns-{secrets.token_hex(8)}"
+        try:
+            with _create(temporary, mode, folder) as file:
+                os.fchmod(file.fileno(), mode)  # the umask may have removed bits
+                yield file
+                file.flush()
+                os.fsync(file.fileno())
+            os.replace(temporary, name, src_dir_fd=folder, dst_dir_fd=folder)
+            sync_folder(Path(), folder)
+        finally:
+            with contextlib.suppress(FileNotFoundError):
+                os.unlink(temporary, dir_fd=folder)
+
+
+def _create(name: str | Path, mode: int, folder: int | None = None) -> BinaryIO:
+    """Create a file for reading and writing. Raises ``OSError``, also if the name is a link."""
+    return os.fdopen(os.open(name, os.O_RDWR | os.O_CREAT | os.O_EXCL, mode, dir_fd=folder), "w+b")
 
 
 @contextlib.contextmanager
@@ -179,7 +182,7 @@ def _write(path: Path, file: NewFile) -> None:
     # The name is fixed, so that the next attempt removes what a killed one has left.
     temporary = path.with_name(f".{path.name}.new")
     temporary.unlink(missing_ok=True)
-    opened = open_new(temporary, file.mode)
+    opened = _create(temporary, file.mode)
     try:
         with opened:
             os.fchmod(opened.fileno(), file.mode)

@@ -1,0 +1,150 @@
+"""Root writes its output files through no link that another user controls."""
+
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from node.cli.machine.atomic_files import open_new, replacing
+
+DATA = b"new content"
+STRANGER = 1234
+WRITERS = pytest.mark.parametrize("open_file", [replacing, open_new])
+REFUSAL = "another user's symbolic link"
+
+
+@pytest.fixture(name="backups")
+def _backups(open_folder: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return a folder of another user. Beside it is root's folder ``etc`` with the file ``shadow``."""
+    monkeypatch.delenv("SUDO_UID", raising=False)
+    monkeypatch.chdir(open_folder)
+    Path("etc").mkdir(0o755)
+    Path("etc/shadow").write_bytes(b"precious")
+    Path("backups").mkdir()
+    os.chown("backups", STRANGER, STRANGER)
+    return open_folder / "backups"
+
+
+def make_link(path: str, target: str, owner: int = STRANGER) -> None:
+    Path(path).symlink_to(target)
+    os.lchown(path, owner, owner)
+
+
+def write(open_file: Callable[[Path], Any], path: str) -> None:
+    with open_file(Path(path)) as file:
+        file.write(DATA)
+
+
+@WRITERS
+@pytest.mark.usefixtures("backups")
+@pytest.mark.parametrize(
+    ("target", "path"),
+    [
+        ("../etc/shadow", "backups/link"),
+        ("../etc/new", "backups/link"),
+        ("../etc", "backups/link/new"),
+        ("../etc/shadow", "own"),
+        ("../etc", "own/new"),
+        ("/dev/null", "backups/link"),
+        ("/dev/stdout", "own"),
+    ],
+)
+def test_link_of_another_user_is_refused(open_file: Callable[[Path], Any], target: str, path: str) -> None:
+    make_link("backups/link", target)
+    make_link("own", "backups/link", owner=0)
+    with pytest.raises(PermissionError, match=REFUSAL):
+        write(open_file, path)
+    assert {file.name: file.read_bytes() for file in Path("etc").iterdir()} == {"shadow": b"precious"}
+
+
+@pytest.mark.parametrize("mode", [0o775, 0o1777])
+def test_folder_of_root_protects_no_link_if_others_may_write_there(backups: Path, mode: int) -> None:
+    os.chown(backups, 0, STRANGER)
+    backups.chmod(mode)
+    make_link("backups/link", "../etc/shadow")
+    with pytest.raises(PermissionError, match=REFUSAL):
+        write(replacing, "backups/link")
+
+
+@WRITERS
+@pytest.mark.usefixtures("backups")
+@pytest.mark.parametrize(
+    ("link", "owner"),
+    [("backups/link", 0), ("backups/link", 4321), ("etc/link", STRANGER)],
+    ids=["of root", "of the caller of sudo", "in a folder of root"],
+)
+def test_harmless_link_is_followed(
+    open_file: Callable[[Path], Any], link: str, owner: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("SUDO_UID", "4321")
+    make_link(link, "../etc", owner)
+    write(open_file, f"{link}/new")
+    assert Path("etc/new").read_bytes() == DATA
+    assert Path("etc/new").stat().st_uid == 0
+
+
+@pytest.mark.usefixtures("backups")
+def test_other_users_follow_any_link(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "geteuid", lambda: 4321)
+    make_link("backups/folder", "../etc")
+    make_link("backups/link", "folder/new")
+    write(replacing, "backups/link")
+    assert Path("etc/new").read_bytes() == DATA
+
+
+@WRITERS
+def test_folder_that_becomes_a_link_after_its_check_is_not_left(
+    open_file: Callable[[Path], Any], backups: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    Path("backups/daily").mkdir()
+    real_open = os.open
+
+    def open_and_swap(name: str, flags: int, *arguments: Any, **options: Any) -> int:
+        if flags & os.O_CREAT:
+            Path("backups/daily").rename("backups/moved")
+            make_link("backups/daily", "../etc")
+        return real_open(name, flags, *arguments, **options)
+
+    monkeypatch.setattr(os, "open", open_and_swap)
+    write(open_file, "backups/daily/new")
+    assert (backups / "moved/new").read_bytes() == DATA
+    assert not Path("etc/new").exists()
+
+
+@WRITERS
+@pytest.mark.usefixtures("backups")
+@pytest.mark.parametrize("make", [os.symlink, os.link])
+def test_pipe_that_becomes_a_link_after_its_check_is_not_written(
+    open_file: Callable[[Path], Any], make: Callable[[Path, str], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    os.mkfifo("backups/pipe")
+    real_open = os.open
+
+    def open_and_swap(name: str, flags: int, *arguments: Any, **options: Any) -> int:
+        if flags & os.O_WRONLY:
+            Path("backups/pipe").unlink()
+            make(Path("etc/shadow").absolute(), "backups/pipe")
+        return real_open(name, flags, *arguments, **options)
+
+    monkeypatch.setattr(os, "open", open_and_swap)
+    with pytest.raises(OSError, match=r"symbolic links|was replaced"):
+        write(open_file, "backups/pipe")
+    assert Path("etc/shadow").read_bytes() == b"precious"
+
+
+@WRITERS
+def test_pipe_of_the_shell_is_written(open_file: Callable[[Path], Any]) -> None:
+    reader, writer = os.pipe()
+    with os.fdopen(reader, "rb") as received:
+        with os.fdopen(writer, "wb"):
+            write(open_file, f"/dev/fd/{writer}")
+        assert received.read() == DATA
+
+
+def test_new_file_is_not_created_behind_a_link(tmp_path: Path) -> None:
+    (tmp_path / "link").symlink_to("missing")
+    with pytest.raises(FileExistsError):
+        write(open_new, str(tmp_path / "link"))
+    assert not (tmp_path / "missing").exists()

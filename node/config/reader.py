@@ -73,7 +73,7 @@ def load_source(
     if inline_secret is not None:
         root.tsig = [msgspec.structs.replace(key, secret=inline_secret) for key in root.tsig]
 
-    objects = _build_objects(draft, members, own, environ, inline_secret)
+    objects = _build_objects(draft, members, own, environ, data_dir, inline_secret)
     diagnostics = _located(draft, source)
     sources = {source.name: source.text, **draft.sources}
     if draft.has_errors:
@@ -114,6 +114,7 @@ def load_source(
         sets_service_defaults="health" in draft.data or "default_ttl" in draft.data.get("dns", {}),
         is_rrdnsd=source.is_json,
         notes=tuple(notes),
+        readable_secrets=objects.readable_secrets,
         warnings=tuple(diagnostics),
         sources=sources,
     )
@@ -126,10 +127,16 @@ class _Objects(NamedTuple):
     zones: Sequence[seed.BuiltZone]
     services: Sequence[Service]
     push_tokens: dict[str, Secret]
+    readable_secrets: dict[Secret, bool]
 
 
 def _build_objects(
-    draft: ConfigDraft, members: Sequence[Node], own: Node, environ: Mapping[str, str], inline: Secret | None
+    draft: ConfigDraft,
+    members: Sequence[Node],
+    own: Node,
+    environ: Mapping[str, str],
+    data_dir: Path,
+    inline: Secret | None,
 ) -> _Objects:
     """Build the objects, and check the rules that span several tables. Errors are added to the draft.
 
@@ -148,11 +155,11 @@ def _build_objects(
     rules.check_receivers(draft)
     rules.check_records(draft, zones, services)
     rules.check_pushed(draft, services, targets)
-    rules.check_files(draft, tokens, environ, is_replica=own.role == "replica")
+    readable_secrets = rules.check_files(draft, tokens, environ, data_dir, is_replica=own.role == "replica")
     if not draft.has_errors:  # the state would refuse most of them again, with a less exact position
         seed.check_seed(draft, members, zones, services_with_paths)
     push_tokens = {target.name: tokens[path] for target, path in targets if path in tokens}
-    return _Objects(zones, services, push_tokens)
+    return _Objects(zones, services, push_tokens, readable_secrets)
 
 
 def _choose(

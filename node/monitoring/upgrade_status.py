@@ -106,7 +106,7 @@ def _find_obstacle(nodes: list[NodeStatus], restarted: str = "") -> str:
 
 def _restart_effect(nodes: list[NodeStatus], restarted: NodeStatus) -> str:
     if any(fault.code == START_WOULD_FAIL for fault in restarted.faults):
-        return "first correct its files, because it would not start again (see qdns status)"
+        return "first correct its files, because it would not start again, or would lose a secret (see qdns status)"
     voters = sum(node.member_role == "voter" for node in nodes)
     if restarted.member_role == "voter" and voters < 3:
         return "changes and failover pause while it restarts"

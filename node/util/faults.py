@@ -25,7 +25,7 @@ ANSWERS_OUTDATED = "answers_outdated"
 NOT_RESOLVING = "not_resolving"
 """The code for zones that a node's resolver cannot resolve. One node's word is enough for an alarm."""
 START_WOULD_FAIL = "start_would_fail"
-"""The code for a running node whose files would stop its next start."""
+"""The code for a running node whose files would stop its next start, or make it lose a secret."""
 
 FaultSeverity = Literal["critical", "warning", "note"]
 _SEVERITIES = ("critical", "warning", "note")

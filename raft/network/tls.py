@@ -397,7 +397,9 @@ class TlsReloader:
     def _warn_if_key_is_exposed(self) -> None:
         if is_world_readable(self._files.key):
             logger.warning(
-                "certificate.key_exposed", key=str(self._files.key), hint=f"chmod 600 {self._files.key}"
+                "certificate.key_exposed",
+                key=str(self._files.key),
+                hint="qdns config check says how to protect it",
             )
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
 from node.config.errors import Diagnostic
-from node.config.secret import SecretError
+from node.config.secret import SecretError, advise_privacy
 from node.util.text import pluralize
 
 if TYPE_CHECKING:
@@ -52,7 +52,7 @@ def _check_ca_key(config: "Config", ca: Path, ca_key: Path) -> Iterator[Diagnost
         yield _fault(config, message, "warning", "certificate-missing", "copy the key from another voter")
     if is_world_readable(ca_key):
         message = f"all users of this machine can read the key {ca_key}"
-        yield _fault(config, message, "warning", "open-key", f"chmod 600 {ca_key}")
+        yield _fault(config, message, "warning", "open-key", advise_privacy(ca_key, config.data_dir))
 
 
 def _check_node(config: "Config", node: "Node", files: "TlsFiles") -> Iterator[Diagnostic]:
@@ -66,7 +66,7 @@ def _check_node(config: "Config", node: "Node", files: "TlsFiles") -> Iterator[D
         return
     if is_world_readable(files.key):
         message = f"all users of this machine can read the key {files.key}"
-        yield _fault(config, message, "warning", "open-key", f"chmod 600 {files.key}")
+        yield _fault(config, message, "warning", "open-key", advise_privacy(files.key, config.data_dir))
     try:
         expires_at = check_files(files, NodeIdentity(config.cluster.name, node.name, node.role))
     except RaftError as error:

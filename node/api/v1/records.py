@@ -16,7 +16,8 @@ from node.state.changes.plan import Plan, TooManyDifferences
 from node.state.changes.record_changes import RecordSelection, plan_change
 from node.state.state import State
 from node.util.cancellation import raise_if_cancelled
-from node.zone.rrset import AAAA, A
+from node.zone.name import ROOT
+from node.zone.rrset import AAAA, TEXT_TYPES, A
 
 
 @Route(
@@ -55,8 +56,10 @@ def plan_records(state: State, body: RecordsBody) -> Plan:
     try:
         zone = named_zone(state, body.zone).name if body.zone else None
         type_ = read_type(body.type) if body.type else _type_of(body.data)
+        # Without an origin, names need their final dot. Texts would need quotes, unlike those of ``record set``.
+        origin = ROOT if type_ in TEXT_TYPES else zone
         old, new = (
-            read_rdatas(type_, [text], zone, f"/{key}")[0] if type_ and text else None
+            read_rdatas(type_, [text], origin, f"/{key}")[0] if type_ and text else None
             for key, text in (("data", body.data), ("new_data", body.new_data))
         )
         pattern = read_pattern(body.name)

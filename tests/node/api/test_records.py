@@ -90,6 +90,19 @@ def test_selection(api: Api) -> None:
     assert records(api) == ["60 192.0.2.80 192.0.2.90", "60 192.0.2.81", "60 192.0.2.81"]
 
 
+@pytest.mark.parametrize("type_", ["TXT", "SPF"])
+def test_text_needs_no_quotes(api: Api, type_: str) -> None:
+    path = f"/v1/zones/-/rrsets/customer0.test/{type_}"
+    api.put(path, json={"rdatas": ["v=spf1 mx ~all"]}).raise_for_status()
+    apply(api, type=type_, data="v=spf1 mx ~all", new_data="v=spf1 mx -all")
+    assert api.get(path).json()["rdatas"] == ['"v=spf1 mx -all"']
+
+
+def test_name_needs_its_final_dot_without_a_zone(api: Api) -> None:
+    assert post(api, "plan", type="CNAME", data="old", new_data="new.example.").status_code == 422
+    assert post(api, "plan", type="CNAME", data="old.", new_data="new.example.").status_code == 200
+
+
 def test_records_that_stay(api: Api) -> None:
     """Services, leases and zones that are signed elsewhere are named, with the reason."""
     leased = rrset("leased.example.org", "A", "192.0.2.10")

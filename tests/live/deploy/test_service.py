@@ -1,9 +1,12 @@
 """What differs for a node that runs as the package's systemd service: its user, and the limits of its unit."""
 
 import contextlib
+import json
 import re
+import shlex
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -25,18 +28,29 @@ pytestmark = [
 ]
 
 
-@pytest.fixture(name="ssh")
-def _ssh(package: Path, debian: Path, tmp_path: Path) -> Iterator[list[str]]:
-    """The words that run a command on a machine whose node serves example.test."""
+Boot = Callable[[], contextlib.AbstractContextManager[list[str]]]
+"""Boots a machine, yields the words that run a command on it, and shuts it down."""
+INSTALL = f"dpkg -i /quorumdns.deb; qdns init --name ns1 --address {Lab.address(1)}"
+CREATE_ZONE = "qdns zone create example.test --ns ns.example.net"
+
+
+@pytest.fixture(name="power_on")
+def _power_on(package: Path, debian: Path, tmp_path: Path) -> Iterator[Boot]:
+    """A machine that has the package's file, and keeps its disk between boots."""
     lab = Lab(1)
     with contextlib.ExitStack() as stack:
         stack.callback(lab.stop)
         lab.start()
         root = stack.enter_context(overlay(tmp_path / "machine", debian))
         shutil.copy(package, root / "quorumdns.deb")
-        ssh = stack.enter_context(boot(lab, 1, root))
-        run(*ssh, f"dpkg -i /quorumdns.deb; qdns init --name ns1 --address {Lab.address(1)}")
-        run(*ssh, "qdns zone create example.test --ns ns.example.net")
+        yield partial(boot, lab, 1, root)
+
+
+@pytest.fixture(name="ssh")
+def _ssh(power_on: Boot) -> Iterator[list[str]]:
+    """The words that run a command on a machine whose node serves example.test."""
+    with power_on() as ssh:
+        run(*ssh, f"{INSTALL}; {CREATE_ZONE}")
         yield ssh
 
 
@@ -62,6 +76,47 @@ def test_log_names_the_repair_for_data_of_root(ssh: list[str]) -> None:
     assert repairs
     run(*ssh, f"{repairs[0]}; systemctl start quorumdns")
     wait_for_output(ssh, "qdns zone list", "example.test")
+
+
+SECRET = "/etc/quorumdns/secrets/hook"
+RECEIVER = f'[[notify]]\nname = "team"\ntype = "webhook"\nurl = "file:{SECRET}"\n'
+WEBHOOK = """
+from http.server import BaseHTTPRequestHandler, HTTPServer
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        with open("/alerts", "ab") as file:
+            file.write(self.rfile.read(int(self.headers["Content-Length"])))
+        self.send_response(204)
+        self.end_headers()
+HTTPServer(("127.0.0.1", 9099), Handler).serve_forever()
+"""
+
+
+def read_problems(ssh: list[str]) -> dict[str, str]:
+    """Return the texts of the status's problems by code."""
+    status = json.loads(run(*ssh, "qdns status --json || true"))
+    return {problem["code"]: problem["text"] for problem in status["problems"]}
+
+
+def test_alerts_arrive_after_the_advice_for_a_secret_of_root_and_a_reboot(power_on: Boot) -> None:
+    with power_on() as ssh:
+        run(*ssh, f"{INSTALL}; {CREATE_ZONE}")
+        run(*ssh, f"echo http://127.0.0.1:9099/hook > {SECRET}; chmod 644 {SECRET}")
+        run(*ssh, f"echo {shlex.quote(RECEIVER)} >> /etc/quorumdns/cluster.toml; systemctl reload quorumdns")
+        wait_until(lambda: "secret_exposed" in read_problems(ssh), "the node warns of the mode", 60)
+        advice = read_problems(ssh)["secret_exposed"].partition("run: ")[2]
+
+        run(*ssh, f"chmod 600 {SECRET}")
+        wait_until(lambda: "start_would_fail" in read_problems(ssh), "the node warns of chmod alone", 90)
+        run(*ssh, advice)
+        warnings = {"secret_exposed", "start_would_fail"}
+        wait_until(lambda: warnings.isdisjoint(read_problems(ssh)), "the warnings end", 60)
+
+    with power_on() as ssh:
+        run(*ssh, f"systemd-run python3 -c {shlex.quote(WEBHOOK)}")
+        wait_for_output(ssh, "qdns zone list", "example.test")
+        run(*ssh, f"qdns service create dead.example.test {Lab.extra(1)} --check 'tcp://{{}}:9' --yes || true")
+        wait_for_output(ssh, "cat /alerts", "dead.example.test")
 
 
 def test_ping_works_with_the_setting_of_the_guide(ssh: list[str]) -> None:

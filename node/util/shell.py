@@ -1,0 +1,25 @@
+"""Quoting for the commands that messages advise, which operators paste into a shell."""
+
+import re
+from collections.abc import Sequence
+from pathlib import PurePath
+
+_PLAIN = re.compile(r"(?!=)[\w@%+=:,./-]+")
+"""Words that mean nothing to a shell. zsh replaces ``=ls`` with the path of that program."""
+_OPTIONS = frozenset({"-o", "--node", "--raft", "--scope", "--stale", "--watch"})
+"""The options that problems advise. They are listed because ``--api`` or ``-c`` can be a DNS name, too."""
+
+
+def quote_word(value: str | PurePath) -> str:
+    r"""Write a name, path or URL so that a shell passes it as one argument, and no program takes it for an option.
+
+    A leading hyphen becomes ``\045``, which is the same DNS name. So pass a path as a ``Path``: it gets ``./`` instead.
+    """
+    hyphen = "./-" if isinstance(value, PurePath) else r"\045"
+    word = re.sub(r"^-", lambda _: hyphen, str(value))
+    return word if _PLAIN.fullmatch(word) else "'" + word.replace("'", "'\"'\"'") + "'"
+
+
+def format_command(words: Sequence[str]) -> str:
+    """Write the ``next`` of a problem as a command line."""
+    return " ".join(word if word in _OPTIONS else quote_word(word) for word in words)

@@ -62,7 +62,12 @@ def try_encode_labels(text: str) -> str:
 
 def fold_name(text: str) -> str:
     """Return a typed name or pattern for comparison with stored ones: A-labels, lower case, and no final dot."""
-    return try_encode_labels(text).lower().rstrip(".")
+    return try_encode_labels(unescape_hyphen(text)).lower().rstrip(".")
+
+
+def unescape_hyphen(text: str) -> str:
+    r"""Turn a leading ``\045``, which advised commands have, into the hyphen that the text of a stored name has."""
+    return re.sub(r"^\\045", "-", text)
 
 
 def search_spellings(word: str) -> frozenset[str]:

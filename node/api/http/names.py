@@ -23,6 +23,7 @@ from node.zone.name import (
     iter_labels,
     sort_key,
     to_text,
+    unescape_hyphen,
 )
 from node.zone.reverse import reverse_zones
 from node.zone.rrset import BadRdata, rdata_from_input, type_from_text
@@ -45,7 +46,7 @@ def read_name(text: str, origin: Name | None = None) -> Name:
 def read_pattern(text: str) -> str:
     """Read a pattern of names; return it in ASCII and in lower case. Raises ``Problem``."""
     try:
-        return encode_labels(text).lower()
+        return encode_labels(unescape_hyphen(text)).lower()
     except BadName as error:
         detail = f"{text[:TEXT_CHARACTERS_MAX]!r} is not a valid pattern: {error}"
         raise Problem("invalid", detail, "write each international label in full, without * or ?") from None

@@ -37,6 +37,7 @@ from node.zone.name import (
     sort_key,
     to_text,
     try_encode_labels,
+    unescape_hyphen,
 )
 from node.zone.name_tree import NO_NODE, NameNode
 from node.zone.rrset import (
@@ -76,7 +77,7 @@ class SearchQuery:
 
     def __init__(self, text: str) -> None:
         """Read the words of a search. Raises ``Problem`` if there is nothing to look for."""
-        words = text.split()
+        words = list(map(unescape_hyphen, text.split()))
         if not words or len(text) > PATTERN_CHARACTERS_MAX:
             detail = f"enter 1 to {PATTERN_CHARACTERS_MAX} characters to search for"
             raise Problem("invalid", detail, "part of a name or record, an address or a network")

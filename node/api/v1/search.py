@@ -92,10 +92,11 @@ class SearchQuery:
         longest = max(words, key=lambda word: (not word.isdigit(), len(word)), default="")
         self._longest = try_encode_labels(longest).lower()
         self._longest_spellings = search_spellings(longest)
-        self._part = max(self._longest.encode().split(b"."), key=len)
-        """The longest label of that word.
+        self._part = max(re.split(rb"\.|\\[0-9]{0,3}", self._longest.encode()), key=len)
+        """The longest part of that word without a dot or an escape.
 
         We cannot search for dots, because the wire format has length bytes in their place (RFC 1035 section 3.1).
+        It has no escapes either.
         """
         is_address_part = _ADDRESS.fullmatch(self._longest) is not None
         self._ignored_types = GENERATED_TYPES if is_address_part else GENERATED_TYPES | {A, AAAA}

@@ -16,6 +16,7 @@ from node.state.shares import client_of, owner_of
 from node.state.state import State
 from node.util.cancellation import NeedsThread, run_briefly
 from node.util.processor_time import TimeAccounts, current_account, start_charging
+from node.util.shell import quote_word
 from node.util.text import format_seconds
 
 T = TypeVar("T")
@@ -56,7 +57,7 @@ class ClientTime:
                 "too_many",
                 f"{client} has exceeded its quota of {share:.0%} of a processor: "
                 f"try again in {format_seconds(ceil(wait_s))}, or ask an administrator to raise it",
-                f"qdns quota set --client {client} --writes-per-s NUMBER",
+                f"qdns quota set --client {quote_word(client)} --writes-per-s NUMBER",
                 headers={"Retry-After": str(ceil(wait_s))},
             )
         start_charging(account)

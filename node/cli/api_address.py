@@ -12,6 +12,7 @@ from urllib.parse import quote, unquote
 
 from node.cli.errors import ConfigFailure, ExitCode, Failure, usage
 from node.cli.stored_login import running_dev_urls
+from node.util.shell import quote_word
 
 if TYPE_CHECKING:
     from node.config.model import Config
@@ -77,7 +78,7 @@ def urls_with_login(
     if dev_urls and not has_named_config:
         raise usage(
             f"qdns dev is running, and you are logged in to {login_urls[0]}; choose one of them",
-            f"export QDNS_API={dev_urls[0]}   or: export QDNS_API={','.join(login_urls)}",
+            f"export QDNS_API={quote_word(dev_urls[0])}   or: export QDNS_API={quote_word(','.join(login_urls))}",
         )
     return login_urls
 

@@ -20,6 +20,7 @@ from node.cli.api_address import DEFAULT_URL, SOCKET, OwnNode, shown
 from node.cli.errors import BusyFailure, ExitCode, Failure, NoTokenFailure, PreconditionFailure, RefusedDryRun
 from node.cli.output import Json
 from node.health.terms import ALLOW_EMPTY_OPTION, ALLOW_EMPTY_PARAMETER, ZONE_FIELD, ZONE_OPTION
+from node.util.shell import quote_word
 
 TRIES_MAX = 3
 PAUSE_S = 0.3
@@ -177,7 +178,7 @@ def _refused(problem: Json, *, has_token: bool) -> Exception:
         return NotReady(detail)
     hint = _HINTS.get(code) or str(problem.get("hint") or "")
     if urls := problem.get("other_nodes"):
-        hint = "use another node: " + " or ".join(f"--api {url}" for url in urls)
+        hint = "use another node: " + " or ".join(f"--api {quote_word(url)}" for url in urls)
     hint = hint.replace(ALLOW_EMPTY_PARAMETER, ALLOW_EMPTY_OPTION).replace(ZONE_FIELD, ZONE_OPTION)
     if code in ("unauthorized", "forbidden") and not has_token:
         return NoTokenFailure(detail, EXIT_CODES[code], hint=hint)

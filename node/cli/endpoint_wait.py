@@ -13,6 +13,7 @@ from node.cli.session import Session
 from node.health.check import read_check
 from node.health.endpoint_texts import shown_state, words_of
 from node.health.service import AUTO_TIMEOUT_S
+from node.util.shell import quote_word
 
 SPARE_S = 10.0
 """Extra seconds to wait for lookups, votes and an election, on top of the probes for the first verdict."""
@@ -82,4 +83,4 @@ def _describe(endpoint: EndpointRow) -> str:
 def _not_ready(service: ServiceRow, address: str, reason: str) -> Failure:
     label = service.names.get(address, address)
     message = f"the change is saved, but {label} is not up and in DNS: {reason}"
-    return Failure(message, ExitCode.UNCONFIRMED, hint=f"qdns service show {service.fqdn}")
+    return Failure(message, ExitCode.UNCONFIRMED, hint=f"qdns service show {quote_word(service.fqdn)}")

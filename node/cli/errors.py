@@ -8,6 +8,8 @@ from collections.abc import Collection, Iterable
 from enum import IntEnum
 from typing import Any
 
+from node.util.shell import quote_word
+
 
 class ExitCode(IntEnum):
     """Exit codes; they are part of the public interface."""
@@ -102,7 +104,7 @@ def os_reason(error: OSError) -> str:
 def unconfirmed_hint(servers: Collection[str]) -> str:
     """Return the command that shows these servers. The status leaves out secondaries that only NS records name."""
     if services := [name for name in servers if name.startswith("service ")]:
-        return f"qdns service show {services[0].removeprefix('service ')}"
+        return f"qdns service show {quote_word(services[0].removeprefix('service '))}"
     return "qdns zone secondaries" if all(name.startswith("secondary ") for name in servers) else "qdns status"
 
 

@@ -22,6 +22,7 @@ from node.cli.spec_options import given_keys, make_options, require_changes
 from node.cli.writes import write_options
 from node.state.kinds import Kind
 from node.util import fields
+from node.util.shell import quote_word
 
 Verb = Literal["list", "show", "create", "set", "delete"]
 T = TypeVar("T")
@@ -97,7 +98,7 @@ class _GroupBuilder:
         @self._command("create", f"Create {self._one()}.", self.example, [click.Argument(["name"]), *options])
         @write_options
         def create_object(session: Session, name: str, **given: Any) -> None:
-            hint = f"qdns {self.group.name} show {name}"
+            hint = f"qdns {self.group.name} show {quote_word(name)}"
             reply = create(session, kind, name, given_keys(given), hint=hint)
             report(session.out, "created", f"{kind.noun} {name}", reply)
 

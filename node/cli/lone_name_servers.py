@@ -8,6 +8,7 @@ from node.api_types.zones import ListedZone
 from node.cli.api_address import segment
 from node.cli.client import Client
 from node.util.addresses import host_of
+from node.util.shell import quote_word
 from node.util.text import pluralize
 
 
@@ -36,7 +37,7 @@ def describe_lone_name_servers(client: Client, status: ClusterStatus) -> list[st
             "so resolvers get no answer while it is down."
         ),
         "Give the other nodes address records, and list them in each such zone and at its registrar:",
-        f"  qdns zone set {zone} --ns {server} --ns NAME",
+        f"  qdns zone set {quote_word(zone)} --ns {quote_word(server)} --ns NAME",
     ]
 
 

@@ -28,6 +28,7 @@ from node.health.endpoint_texts import (
 )
 from node.health.terms import RATE_LIMITED, is_rate_limited
 from node.health.verdict import is_verdict_kept, read_rule
+from node.util.shell import quote_word
 from node.util.text import format_duration, format_wait, pluralize
 from node.zone.name import fold_name
 
@@ -209,7 +210,7 @@ def settings(service: ServiceRow, definition: ServiceKeys) -> list[str]:
     if definition.family != "both":
         lines.append(f"family  only {definition.family} addresses of host names")
     if failback == "manual":
-        lines.append(f"failback  manual: qdns endpoint failback '{service.fqdn}/*'")
+        lines.append(f"failback  manual: qdns endpoint failback {quote_word(f'{service.fqdn}/*')}")
     elif failback != "auto":
         lines.append(f"failback  after being up for {failback}")
     for field in options(Service):

@@ -2,7 +2,6 @@
 
 import gc
 import os
-import shlex
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -18,6 +17,7 @@ from node.cli.errors import usage
 from node.cli.output import FORMATS, Column, Printer, write_stderr
 from node.cli.write_state import Writes
 from node.util.lean_imports import import_requests
+from node.util.shell import quote_word
 from node.zone.name import fold_name
 
 if TYPE_CHECKING:
@@ -58,8 +58,8 @@ class Settings:
         words: list[str] = []
         for name, value in given:
             if value:
-                words += [name, str(value)]
-        return shlex.join(words)
+                words += [name, quote_word(value)]
+        return " ".join(words)
 
 
 def _import_requests_quickly() -> None:

@@ -26,6 +26,7 @@ from node.state.node_tags import decode
 from node.state.snapshot import BadState
 from node.state.state import Refused, State
 from node.util.progress import show_progress
+from node.util.shell import quote_word
 from node.zone.dnssec.keys import NO_KEYRING, CannotSign, Keyring
 from raft.formats import FORMAT
 from raft.proposal import Committed, NotCommitted, Outcome
@@ -116,7 +117,7 @@ def _require_cluster(path: Path, origin: str, cluster: str, of: str | None) -> N
     if of is None and origin != cluster:
         raise CannotRestore(
             f"the backup {path} is from the cluster {origin}, but this is {cluster}. "
-            f"To restore it anyway, add --cluster {origin}"
+            f"To restore it anyway, add --cluster {quote_word(origin)}"
         )
 
 

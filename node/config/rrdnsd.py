@@ -9,6 +9,7 @@ import json
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Annotated, Any, Literal, NoReturn
 
 from msgspec import Meta, field
@@ -19,6 +20,7 @@ from node.config.parse import Source, read_table
 from node.config.toml import Index
 from node.config.toml import Path as KeyPath
 from node.util.addresses import host_of, join, port_of
+from node.util.shell import quote_word
 from node.util.validation import DocumentErrors
 from node.zone.name import BadName, from_text
 
@@ -121,7 +123,7 @@ def with_json_path(item: Diagnostic, name: str) -> Diagnostic:
     if item.code in ("secret-required", "tokens-required"):
         suggestion = (
             f"the JSON format has no key for this setting;"
-            f" convert the file: qdns config import {name} > cluster.toml"
+            f" convert the file: qdns config import {quote_word(Path(name))} > cluster.toml"
         )
     return dataclasses.replace(item, path=path, message=message, suggestion=suggestion)
 
@@ -272,7 +274,7 @@ def _push(server: str, zones: list[str], tsig: list[dict[str, Any]]) -> dict[str
 
 
 def _warnings(root: RootObject, source: Source) -> list[Diagnostic]:
-    command = f"qdns config import {source.name} > cluster.toml"
+    command = f"qdns config import {quote_word(Path(source.name))} > cluster.toml"
     texts = [
         ("this is an rrdnsd configuration; cluster.toml has more settings", "foreign", f"convert it: {command}")
     ]

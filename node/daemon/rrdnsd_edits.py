@@ -7,7 +7,6 @@ as the file had it when it was last in effect.
 
 import asyncio
 import hashlib
-import shlex
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
@@ -21,6 +20,7 @@ from node.state.model.command_types import Target
 from node.state.state import State
 from node.util.faults import Fault, faults
 from node.util.files import replace_file
+from node.util.shell import quote_word
 from node.util.timers import next_period
 from node.zone.name import format_name
 
@@ -79,11 +79,17 @@ def compare(config: Config, state: State, before: Digests | None, path: Path) ->
         return after, ""
 
     # --prune would also delete what was created through the API.
-    commands = [f"qdns {name.replace(' ', ' delete ', 1)}" for name in waiting if name not in in_file]
+    commands = [_format_deletion(name) for name in waiting if name not in in_file]
     if len(commands) < len(waiting):
-        commands.insert(0, shlex.join(["qdns", "apply", "-f", str(config.path)]))
+        commands.insert(0, f"qdns apply -f {quote_word(Path(str(config.path)))}")
     text = f"the changes of {format_some(waiting)} in its file are not in effect; run: {format_some(commands)}"
     return after, text
+
+
+def _format_deletion(label: str) -> str:
+    """Return the command that deletes an object such as ``service www.example.org``."""
+    kind, _, name = label.partition(" ")
+    return f"qdns {kind} delete {quote_word(name)}"
 
 
 def _make_digests(services: Iterable[Service], targets: Iterable[Target]) -> Digests:

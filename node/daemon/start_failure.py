@@ -3,8 +3,9 @@
 import contextlib
 import os
 import pwd
-import shlex
 from pathlib import Path
+
+from node.util.shell import quote_word
 
 
 def explain_start_failure(error: Exception, data_dir: Path | None) -> str:
@@ -19,7 +20,7 @@ def explain_start_failure(error: Exception, data_dir: Path | None) -> str:
         if path.is_relative_to(data_dir) and path.stat().st_uid == 0:
             return (
                 f"the node cannot use {path}, which belongs to root. If a node still runs as root, stop it. "
-                f"Then run `chown -R {_own_user()} {shlex.quote(str(data_dir))}` as root, and start the node again"
+                f"Then run `chown -R {_own_user()} {quote_word(data_dir)}` as root, and start the node again"
             )
     return str(error)
 

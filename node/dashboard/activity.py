@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 from itertools import dropwhile, groupby
 from operator import attrgetter
-from shlex import quote
 
 from starlette.responses import Response
 
@@ -21,6 +20,7 @@ from node.state.state import Event, State, event_matches
 from node.state.texts.sentences import describe_event
 from node.state.zone_view import find_readable_entry
 from node.util.cancellation import until_cancelled
+from node.util.shell import quote_word
 from node.util.text import has_any
 from node.zone.name import format_name, search_spellings
 
@@ -147,7 +147,7 @@ def _events_page(context: ApiContext, request: Request) -> Response:
         request,
         part="activity",
         tab="events",
-        command=f"qdns event list --kind {quote(kind)}" if kind else "qdns event list --follow",
+        command=f"qdns event list --kind {quote_word(kind)}" if kind else "qdns event list --follow",
         events=event_rows(shown[: 2 * EVENTS_SHOWN], state),
         observations=OBSERVATIONS,
         node_names=list(state.voter_names),

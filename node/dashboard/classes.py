@@ -1,7 +1,5 @@
 """Client classes, their maps and their records."""
 
-from shlex import quote
-
 from starlette.responses import Response
 
 from node.api.context import ApiContext
@@ -17,6 +15,7 @@ from node.dashboard.preview import call_api, propose_or_preview, read_fields, re
 from node.state.apply.classes import iter_class_rrsets
 from node.state.model.class_types import ClientClass
 from node.util.fields import options
+from node.util.shell import quote_word
 
 
 @page("/settings/classes", accepts_zone_scopes=True)
@@ -83,7 +82,7 @@ def change_class(context: ApiContext, request: Request) -> Reply:
             call_api(classes.delete_map, context, request, {"map": name}),
             part="settings",
             title=f"Delete the map {name}",
-            command=f"qdns class unload {quote(name)}",
+            command=f"qdns class unload {quote_word(name)}",
             next_path="/settings/classes",
             message=f"Map {name} deleted.",
         )

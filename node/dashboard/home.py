@@ -5,7 +5,6 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from itertools import islice
-from shlex import join
 
 from starlette.responses import RedirectResponse, Response
 
@@ -28,6 +27,7 @@ from node.probe.history import uptime_percent
 from node.state.changes.older_events import iter_kept_events
 from node.state.state import ZoneView
 from node.stats.reader import TrafficQuestion
+from node.util.shell import format_command
 from node.util.text import pluralize
 from node.zone.name import Name, format_name
 
@@ -171,7 +171,7 @@ def _iter_banners(status: ClusterStatus, names: set[str]) -> Iterator[ProblemBan
             text = text.replace(f": {PING_ADVICE}", "")
         has_ping_advice |= PING_ADVICE in text
         target = _next_page(problem, is_service=service is not None, is_zone=problem.subject in zones)
-        command = "" if join(problem.next[1:]).startswith(target.commands) else join(problem.next)
+        command = "" if " ".join(problem.next[1:]).startswith(target.commands) else format_command(problem.next)
         yield ProblemBanner(
             _TONES[problem.severity], title, text, cause, problem.since_at, command, target.button, target.path
         )

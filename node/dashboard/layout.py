@@ -30,6 +30,7 @@ from node.dashboard.line_chart import bar_paths, line_chart
 from node.state.changes.audit import is_undoable
 from node.state.state import State, ZoneView
 from node.state.zone_view import find_readable_entry
+from node.util.shell import quote_word
 from node.util.text import format_duration, format_further_wait, format_seconds, is_whole_number
 from node.zone.dnssec.keys import CannotDecrypt, Keyring
 
@@ -393,6 +394,7 @@ def _environment() -> "jinja2.Environment":
     environment.filters |= {
         "grouped": format_number,
         "urlencode": url_part,
+        "quote_word": quote_word,
         "sentence": jinja2.pass_context(lambda values, text: as_sentence(text, values.get("object_names", ()))),
         "format_name": lambda name: name.removesuffix(".") or ".",
     }

@@ -21,6 +21,7 @@ from node.dashboard.zone_settings import FILE_BYTES_MAX
 from node.dashboard.zones import read_field, zone_path
 from node.state.model.command import BatchCommand, Step
 from node.state.state import State
+from node.util.shell import quote_word
 from node.util.text import split_list
 from node.zone.name import ROOT, Name, format_name, sort_key
 
@@ -71,7 +72,7 @@ def post_new_zone(context: ApiContext, request: Request) -> Reply:
         proposal,
         part="zones",
         title=f"Add {format_name(apex)}?",
-        command=f"qdns zone create {format_name(apex)}",
+        command=f"qdns zone create {quote_word(format_name(apex))}",
         next_path=next_path,
         message=message,
         submit_label="Add zone anyway",

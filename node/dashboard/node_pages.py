@@ -23,6 +23,7 @@ from node.monitoring.replication_history import STEP_S, STEPS, Lags, merge_lags
 from node.monitoring.upgrade_status import upgrade_status
 from node.state.name_servers import node_addresses
 from node.util.join_token import join_command, new_join_token
+from node.util.shell import quote_word
 
 LEADER_TERMS_SHOWN = 10
 IN_SYNC: Badge = ("In sync", "ok")
@@ -159,7 +160,7 @@ def post_new_node(context: ApiContext, request: Request) -> Reply:
         body["role"] = role
     elif lost := request.form.get("replaces"):
         body["replaces"] = lost
-        command += f" --name {lost}"
+        command += f" --name {quote_word(lost)}"
     else:
         raise invalid_body([("/replaces", "choose the lost node")])
     proposal = call_api(put_join_token, context, request, {"name": token.name}, body)

@@ -1,7 +1,5 @@
 """The pages that explain an answer and search, and the entry to Settings."""
 
-from shlex import quote
-
 from starlette.responses import RedirectResponse, Response
 
 from node.api.context import ApiContext
@@ -17,6 +15,7 @@ from node.dashboard.drain_everywhere import find_undrain_offer
 from node.dashboard.layout import page, render_page, settings_tabs
 from node.health.service import endpoint_key
 from node.util.field_types import write_seconds
+from node.util.shell import quote_word
 
 TYPES = ("A", "AAAA", "CNAME", "MX", "NS", "SOA", "SRV", "TXT", "CAA", "PTR", "HTTPS")
 
@@ -43,9 +42,9 @@ def _query_page(context: ApiContext, request: Request) -> Response:
     if name:
         try:
             explanation = explanation_row(context, request)
-            command = f"qdns explain {quote(name)} {quote(type_)}"
+            command = f"qdns explain {quote_word(name)} {quote_word(type_)}"
             if client:
-                command += f" --from {quote(client)}"
+                command += f" --from {quote_word(client)}"
         except Problem as problem:
             error = problem.detail
     return render_page(
@@ -106,7 +105,7 @@ def _search_page(
         context,
         request,
         part="search",
-        command=f"qdns find {quote(words) or 'WORD'}",
+        command=f"qdns find {quote_word(words) or 'WORD'}",
         words=words,
         matches=matches,
         is_cut=is_cut,

@@ -1,6 +1,5 @@
 """The pages of push targets."""
 
-from shlex import quote
 from typing import Literal
 
 from starlette.responses import Response
@@ -16,6 +15,7 @@ from node.dashboard.paging import read_page
 from node.dashboard.preview import call_api
 from node.state.model.command_types import TARGET_KEYS, Target
 from node.util.fields import keys_of
+from node.util.shell import quote_word
 
 PATH = "/settings/push"
 _CONTROLS: dict[Literal["pause", "resume", "refresh"], str] = {
@@ -68,7 +68,7 @@ async def get_diff(context: ApiContext, request: Request) -> Response:
         context,
         request,
         part="settings",
-        command=f"qdns push diff {quote(target.name)}",
+        command=f"qdns push diff {quote_word(target.name)}",
         target=target.name,
         changes=changes[paging.start : paging.end],
         other_addresses=other_addresses[: paging.size],

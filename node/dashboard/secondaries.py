@@ -1,7 +1,5 @@
 """Catalogs, the serials of secondaries, and secondary zones."""
 
-from shlex import quote
-
 from starlette.responses import Response
 
 from node.api.context import ApiContext
@@ -17,6 +15,7 @@ from node.dashboard.zones import read_field
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.model.secondary_types import SecondaryZone
 from node.util.fields import keys_of, options, to_data
+from node.util.shell import quote_word
 from node.util.text import format_duration
 from node.zone.catalog import Catalog
 from node.zone.name import format_name
@@ -119,6 +118,6 @@ def post_source(context: ApiContext, request: Request) -> Reply:
         proposal,
         part="zones",
         title=title,
-        command=f"qdns zone show {quote(name)}",
+        command=f"qdns zone show {quote_word(name)}",
         next_path="/zones",
     )

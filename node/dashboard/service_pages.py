@@ -5,7 +5,6 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from itertools import islice
-from shlex import quote
 from statistics import mean, median_low
 from typing import Any
 
@@ -61,6 +60,7 @@ from node.state.preference import describe_idle_preference
 from node.state.state import Event, ServiceState, find_service_targets, published_addresses
 from node.util.cancellation import until_cancelled
 from node.util.fields import Field, options, to_data
+from node.util.shell import quote_word
 from node.util.text import format_duration, has_any, split_list
 from node.zone.name import format_name, search_spellings, to_text
 
@@ -213,7 +213,7 @@ def render_service_page(
         context,
         request,
         part="services",
-        command=f"qdns service show {quote(fqdn)}",
+        command=f"qdns service show {quote_word(fqdn)}",
         fqdn=fqdn,
         tab=tab,
         base=service_path(fqdn),

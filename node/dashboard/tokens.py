@@ -1,7 +1,6 @@
 """Create, change and revoke the cluster's API tokens and users' personal tokens."""
 
 import hashlib
-from shlex import quote
 
 import msgspec
 from starlette.responses import Response
@@ -28,6 +27,7 @@ from node.dashboard.roles import read_scopes, role_of, role_picker
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import AddUserToken
 from node.state.state import TokenState
+from node.util.shell import quote_word
 from node.util.token_secrets import new_token_secret
 
 PATH = "/settings/tokens"
@@ -63,7 +63,7 @@ def _find_token(context: ApiContext, name: str) -> TokenState:
 
 
 def _form_page(context: ApiContext, request: Request, token: TokenState | None) -> Response:
-    command = f"qdns token set {quote(token.spec.name)}" if token else "qdns token create NAME"
+    command = f"qdns token set {quote_word(token.spec.name)}" if token else "qdns token create NAME"
     return render_page(
         "token.html.j2",
         context,
@@ -122,16 +122,16 @@ def post_token(context: ApiContext, request: Request) -> Reply:
     no_undo = "You can revoke the token later."
     if action == "revoke":
         title = f"Revoke token {name}"
-        command = f"qdns token delete {quote(name)}"
+        command = f"qdns token delete {quote_word(name)}"
         proposal = call_api(delete_token, context, request, {"name": name})
         no_undo = "A revoked token cannot be restored."
     elif action == "change":
         title = f"Change token {name}"
-        command = f"qdns token set {quote(name)} --scope SCOPE"
+        command = f"qdns token set {quote_word(name)} --scope SCOPE"
         proposal = _change(context, request, name)
     else:
         title = f"Add token {name}"
-        command = f"qdns token create {quote(name)} --scope SCOPE"
+        command = f"qdns token create {quote_word(name)} --scope SCOPE"
         secret, proposal = _create(context, request, name, user if is_own else "")
     reply = propose_or_preview(
         context,

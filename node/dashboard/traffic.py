@@ -1,6 +1,5 @@
 """The Traffic pages of the cluster, a zone and a service."""
 
-from shlex import quote
 from typing import Any
 
 from starlette.responses import Response
@@ -17,6 +16,7 @@ from node.api_types.stats import TopRow
 from node.dashboard.layout import page, render_page
 from node.stats.database import Topic
 from node.stats.reader import TrafficQuestion
+from node.util.shell import quote_word
 from node.zone.name import Name, format_name
 
 ROWS_SHOWN = 10
@@ -91,9 +91,9 @@ async def _show(
         del tops[0]  # it would list the one name
     command = f"qdns stats --since {chosen}"
     if zone is not None:
-        command += f" --zone {quote(format_name(zone))}"
+        command += f" --zone {quote_word(format_name(zone))}"
     if name:
-        command += f" --name {quote(name)}"
+        command += f" --name {quote_word(name)}"
     return render_page(
         "traffic.html.j2",
         context,

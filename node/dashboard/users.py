@@ -1,7 +1,6 @@
 """The page on which administrators manage users."""
 
 from functools import partial
-from shlex import quote
 
 from starlette.responses import Response
 
@@ -19,6 +18,7 @@ from node.dashboard.preview import propose_or_preview, read_numbers
 from node.dashboard.roles import read_scopes, role_of, role_picker
 from node.state.apply.users import USER
 from node.state.model.command_types import PutUser, RevokeUserTokens
+from node.util.shell import quote_word
 
 PATH = "/settings/users"
 
@@ -54,7 +54,9 @@ def get_users(context: ApiContext, request: Request) -> Response:
         "user.html.j2",
         user=user,
         picker=role_picker(context, request, user.scopes if user else (), is_token=False),
-        command=f"qdns user set {quote(name)} --scope SCOPE" if user else "qdns user create NAME --scope SCOPE",
+        command=f"qdns user set {quote_word(name)} --scope SCOPE"
+        if user
+        else "qdns user create NAME --scope SCOPE",
     )
 
 
@@ -78,7 +80,7 @@ def post_user(context: ApiContext, request: Request) -> Reply:
                 part="settings",
                 next_path=PATH,
                 title=f"Delete user {name}",
-                command=f"qdns user delete {quote(name)}",
+                command=f"qdns user delete {quote_word(name)}",
                 message=f"User {name} deleted.",
                 no_undo="The user is logged out, and their tokens are revoked.",
             )
@@ -114,7 +116,7 @@ def _put_user(context: ApiContext, request: Request, name: str) -> Proposal | Re
         part="settings",
         next_path=PATH,
         title=f"{'Change' if user else 'Add'} user {name}",
-        command=f"qdns user {'set' if user else 'create'} {quote(name)}",
+        command=f"qdns user {'set' if user else 'create'} {quote_word(name)}",
         message=f"User {name} {'changed' if user else 'added'}.",
         details=details,
         no_undo="The cluster keeps no previous passwords or sessions."

@@ -1,7 +1,6 @@
 """The DNSSEC tab of a zone."""
 
 from collections.abc import Mapping
-from shlex import quote
 from typing import Any, NamedTuple
 
 from starlette.responses import Response
@@ -20,6 +19,7 @@ from node.dashboard.zones import render_zone_page
 from node.state.apply.signing import zone_for_ds
 from node.state.model.token_scopes import Need, allows
 from node.state.state import is_automatic
+from node.util.shell import quote_word
 from node.zone.dnssec.key_algorithms import BY_NUMBER
 from node.zone.name import format_name
 
@@ -53,7 +53,7 @@ def get_zone_dnssec(context: ApiContext, request: Request) -> Response:
         state,
         zone,
         tab="dnssec",
-        command=f"qdns dnssec status {quote(format_name(zone.name))}",
+        command=f"qdns dnssec status {quote_word(format_name(zone.name))}",
         is_signed=zone.is_signed,
         may_sign=may_sign and not is_automatic(state, zone.name),
         dnssec=row,
@@ -140,7 +140,9 @@ def _change_signing(context: ApiContext, request: Request, zone: str) -> Proposa
     if action not in actions:
         raise Problem("bad_request", f"{action!r} is none of {', '.join(actions)}")
     chosen = actions[action]
-    arguments = f"roll {quote(zone)} --algorithm" if action == "roll-algorithm" else f"{action} {quote(zone)}"
+    arguments = (
+        f"roll {quote_word(zone)} --algorithm" if action == "roll-algorithm" else f"{action} {quote_word(zone)}"
+    )
     return propose_or_preview(
         context,
         request,

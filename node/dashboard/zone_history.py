@@ -1,7 +1,6 @@
 """The History tab of a zone: who changed what."""
 
 from itertools import islice
-from shlex import quote
 
 from starlette.responses import Response
 
@@ -23,6 +22,7 @@ from node.state.state import AuditEntry
 from node.state.texts.sentences import CHANGES_BYTES_MAX
 from node.util.cancellation import raise_if_cancelled
 from node.util.field_types import write_seconds
+from node.util.shell import quote_word
 from node.zone.name import Name, format_name, is_within, relative_text, to_text
 from node.zone.rrset import RRset, type_to_text
 
@@ -63,7 +63,7 @@ def _history_page(context: ApiContext, request: Request) -> Response:
         tab="history",
         entries=rows,
         older=older,
-        command=f"qdns event audit --name {quote(format_name(zone.name))}",
+        command=f"qdns event audit --name {quote_word(format_name(zone.name))}",
         is_first_page="before" not in request.query,
     )
 

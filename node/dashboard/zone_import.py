@@ -35,6 +35,7 @@ from node.util.cancellation import raise_if_cancelled, require_thread
 from node.util.capacity import Capacity, Holder
 from node.util.processor_time import current_account
 from node.util.programs import python_environment
+from node.util.shell import quote_word
 from node.util.text import split_list
 from node.zone.name import Name, format_name
 
@@ -87,7 +88,7 @@ def import_file(context: ApiContext, request: Request, apex: Name) -> Proposal |
         part="zones",
         title=f"Import {name}",
         message="Zone file imported.",
-        command=f"qdns import FILE --zone {name}",
+        command=f"qdns import FILE --zone {quote_word(name)}",
         next_path=zone_path(apex) if apex in context.state().zones else f"{zone_path(apex)}/delegation",
         lines=[*service_lines, *row.diff],
         notes=notes,

@@ -6,7 +6,6 @@ survives an edit.
 
 from collections.abc import Mapping
 from hashlib import blake2b
-from shlex import quote
 from urllib.parse import parse_qsl, urlencode
 
 from starlette.responses import Response
@@ -41,6 +40,7 @@ from node.state.state import State, current_ttl, is_read_only, is_served, why_re
 from node.state.zone_defaults import default_ttl
 from node.util.cancellation import raise_if_cancelled
 from node.util.field_types import write_seconds
+from node.util.shell import quote_word
 from node.util.text import pluralize
 from node.zone.check import SpotCheck
 from node.zone.dnssec.signatures import Finding
@@ -106,7 +106,7 @@ def _records_page(context: ApiContext, request: Request) -> Response:
         state,
         zone,
         tab="records",
-        command=f"qdns record list {quote(format_name(apex))}",
+        command=f"qdns record list {quote_word(format_name(apex))}",
         findings=findings,
         rows=rows,
         paging=paging,
@@ -320,6 +320,6 @@ def _change_selected(context: ApiContext, state: State, zone: Zone, request: Req
         message=message,
         submit_label=f"Delete {count}" if is_deletion else "Set TTL",
         is_destructive=is_deletion,
-        command=f"qdns record list {quote(format_name(zone.name))}",
+        command=f"qdns record list {quote_word(format_name(zone.name))}",
         next_path=_address(zone, _read_view(request)),
     )

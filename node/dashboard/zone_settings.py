@@ -1,7 +1,6 @@
 """The Settings tab of a zone: SOA, import, export, check and deletion."""
 
 from dataclasses import replace
-from shlex import quote
 
 from starlette.responses import Response
 
@@ -22,6 +21,7 @@ from node.state.apply.quotas import zone_usage
 from node.state.quota_limits import zone_limits
 from node.state.state import is_read_only
 from node.util.field_types import write_seconds
+from node.util.shell import quote_word
 from node.util.text import pluralize, split_list
 from node.zone.check import FINDINGS_OMITTED
 from node.zone.name import format_name
@@ -58,7 +58,7 @@ def get_zone_settings(context: ApiContext, request: Request) -> Response:
         state,
         zone,
         tab="settings",
-        command=f"qdns zone show {quote(row.zone)}",
+        command=f"qdns zone show {quote_word(row.zone)}",
         policies=_POLICIES,
         is_read_only=is_read_only(state, zone),
         times=[(key, label, about, write_seconds(getattr(row, key))) for key, (label, about) in _TIMES.items()],
@@ -80,7 +80,7 @@ def get_zone_check(context: ApiContext, request: Request) -> Response:
         state,
         zone,
         tab="settings",
-        command=f"qdns zone check {quote(format_name(zone.name))}",
+        command=f"qdns zone check {quote_word(format_name(zone.name))}",
         findings=findings[:FINDINGS_SHOWN],
         count=len(findings),
         has_more=any(finding.text == FINDINGS_OMITTED for finding in findings),
@@ -124,7 +124,7 @@ def _delete(context: ApiContext, request: Request, zone: Zone) -> Reply:
         part="zones",
         title=f"Delete zone {name}",
         next_path="/zones",
-        command=f"qdns zone delete {quote(name)}",
+        command=f"qdns zone delete {quote_word(name)}",
         submit_label="Delete zone",
         is_destructive=True,
         notes=[f"This deletes {records}."],

@@ -25,6 +25,7 @@ from node.state.service_input import read_service_table, require_effective_setti
 from node.state.state import ServiceState, State
 from node.util.cancellation import raise_if_cancelled, until_cancelled
 from node.util.decoded_data import InvalidData, read_decoded
+from node.util.shell import quote_word
 from node.zone.diff import RRsetDifference
 from node.zone.name import Name, format_name, from_text, to_text
 from node.zone.rrset import ALIAS
@@ -205,7 +206,9 @@ def _read_class(table: dict[str, Any]) -> ClientClass:
     except InvalidData as invalid:
         raise ImportRefused.from_invalid(invalid) from None
     if spec.networks:
-        raise ImportRefused("invalid", f"an import cannot set networks: use qdns class set {spec.name}")
+        raise ImportRefused(
+            "invalid", f"an import cannot set networks: use qdns class set {quote_word(spec.name)}"
+        )
     return spec
 
 

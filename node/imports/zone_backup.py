@@ -16,6 +16,7 @@ from node.state.model.command import ZoneMetadata
 from node.state.model.command_types import LeaseRequest
 from node.state.model.quota_types import Quota
 from node.state.state import ServiceState, ZoneSigning
+from node.util.shell import quote_word
 from node.zone.name import Name, format_name
 from node.zone.rrset import RRset, written_rrset
 from node.zone.serial import Policy
@@ -55,10 +56,10 @@ def extract_zone(reader: BackupReader, apex: Name) -> ZoneBackup | None:
     if apex not in state.zones:
         return None
     if apex in state.secondary_zones:
-        hint = f"transfer it again: qdns zone follow {text} --primary ADDRESS"
+        hint = f"transfer it again: qdns zone follow {quote_word(text)} --primary ADDRESS"
         raise ImportRefused("invalid", f"{text} was a secondary zone, so its primary has the records", hint)
     if apex in state.catalogs:
-        raise ImportRefused("invalid", f"{text} was a catalog", f"qdns catalog create {text}")
+        raise ImportRefused("invalid", f"{text} was a catalog", f"qdns catalog create {quote_word(text)}")
 
     services = {fqdn: row for fqdn, row in sorted(state.services.items()) if row.zone == apex}
     unmanaged = (rrset for rrset in stored if rrset.name not in services or rrset.type not in SERVICE_TYPES)

@@ -15,6 +15,7 @@ from node.cli.errors import ExitCode, Failure, usage
 from node.cli.session import Session
 from node.cli.zone_files import ZONE_FILE_TYPE, import_text, read_text
 from node.util.http_client import HttpError, Limits, fetch
+from node.util.shell import quote_word
 from node.util.text import format_seconds
 from node.zone.files.helix import BadKeyOrValue, EtcdKey, key_text, parse_key, parse_value, srv_order_problem
 from node.zone.files.zone_file import format_zone_file, parse
@@ -232,7 +233,8 @@ def _apex_ns(apex: Name, rrsets: list[RRset]) -> dict[tuple[Name, int], RRset]:
     if soa is None:
         name = to_text(apex)
         raise usage(
-            f"{name} does not exist and etcd has no SOA record for it", f"qdns zone create {name} --ns NAME"
+            f"{name} does not exist and etcd has no SOA record for it",
+            f"qdns zone create {quote_word(name)} --ns NAME",
         )
     # The SOA data begins with the name of the primary server: labels after their lengths, up to a zero.
     rdata = soa.rdatas[0]

@@ -46,6 +46,7 @@ from node.state.state import (
     with_index,
     zone_lifetime,
 )
+from node.util.shell import quote_word
 from node.zone import serial as serials
 from node.zone.budget import can_afford, charge, charge_for_loop
 from node.zone.dnssec.keys import Keyring
@@ -301,7 +302,7 @@ class Draft:
             read_only_as = why_read_only(self.state, zone.name)
             detail = f"{to_text(zone.name)} cannot be {read_only_as}: {why}"
             hint = "qdns record remove {} ALIAS" if fqdn in self.state.aliases else "qdns service delete {}"
-            self._refusal = self.refused("conflict", detail, hint.format(to_text(fqdn)))
+            self._refusal = self.refused("conflict", detail, hint.format(quote_word(to_text(fqdn))))
         if is_generated and zone.name not in self.writable:
             self._refusal = self.refuse_read_only(zone.name)
         before = self.state.zones.get(zone.name)
@@ -776,17 +777,19 @@ class Draft:
         """Refuse to change a zone that ``is_read_only``."""
         text = to_text(zone)
         if zone in self.state.secondary_zones:
-            hint = f"change it on its primary, or take it over: qdns zone promote {format_name(zone)}"
+            hint = (
+                f"change it on its primary, or take it over: qdns zone promote {quote_word(format_name(zone))}"
+            )
             return self.refused("conflict", f"{text} is a secondary zone", hint)
         if zone in self.state.catalogs:
             detail = f"{text} is a catalog, and the cluster writes its records"
-            return self.refused("conflict", detail, f"qdns catalog show {format_name(zone)}")
+            return self.refused("conflict", detail, f"qdns catalog show {quote_word(format_name(zone))}")
         detail = f"{text} is signed elsewhere, and a change here would make its signatures invalid"
         return self.refused(
             "conflict",
             detail,
-            f"to sign it here: qdns dnssec import {text} KEYFILE...; "
-            f"or sign the new version there, then: qdns zone import {text} FILE",
+            f"to sign it here: qdns dnssec import {quote_word(text)} KEYFILE...; "
+            f"or sign the new version there, then: qdns zone import {quote_word(text)} FILE",
         )
 
     def _event_fields(self) -> dict[str, Any]:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 
 from node.health.selection import EndpointFacts, managed_types, record_of, select
 from node.state.state import AliasState, Publisher, State, has_publisher, iter_publishers, possible_values
+from node.util.shell import quote_word
 from node.zone.name import Name, format_name, iter_ancestors, parent, wildcard_of
 from node.zone.name_tree import NO_NODE
 from node.zone.rrset import AAAA, CNAME, GENERATED_TYPES, SOA, A
@@ -89,7 +90,7 @@ def describe_long_denial(state: State, publisher: Publisher, has_secondaries: Ha
     if soa is not None and negative_ttl(soa) > publisher.ttl and has_secondaries(publisher.zone):
         longest_ttl = negative_ttl(soa)
         where = "secondaries let"
-        remedy = f"with qdns zone set {format_name(publisher.zone)} --negative-ttl {publisher.ttl}"
+        remedy = f"with qdns zone set {quote_word(format_name(publisher.zone))} --negative-ttl {publisher.ttl}"
     elif longest_ttl > publisher.ttl:
         # A client that is limited to zones does not learn the names of push targets.
         where = f"the push target {target} lets" if state is state.whole else "a push target lets"

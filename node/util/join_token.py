@@ -7,11 +7,11 @@ certificates, so a new machine can authenticate the cluster before it reveals th
 import hashlib
 import re
 import secrets
-import shlex
 import ssl
 from dataclasses import dataclass, field
 
 from node.util.addresses import API_PORT
+from node.util.shell import quote_word
 
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----")
 
@@ -59,4 +59,4 @@ def new_join_token(ca_pem: str) -> JoinTokenText:
 def join_command(api_url: str, token: JoinTokenText) -> str:
     """Return the command with which a machine joins through the node with this API."""
     address = api_url.removeprefix("https://").removesuffix(f":{API_PORT}")
-    return f"qdns join {shlex.quote(address)} {token.text}"
+    return f"qdns join {quote_word(address)} {token.text}"

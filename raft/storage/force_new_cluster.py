@@ -6,6 +6,7 @@ stopped; its files are set aside, and its journal gets one more entry.
 """
 
 import secrets
+import shlex
 from dataclasses import dataclass
 
 from raft.consensus.member_tracker import initial_membership
@@ -145,8 +146,8 @@ def _recover(
         # Its certificate names it a replica, and it lacks the key of the CA: no other node could ever join it.
         raise RaftError(
             f"{settings.node} is a replica, and cannot become a voter. Run this on a voter. If no voter has data, run "
-            f"`qdns backup create FILE --data {settings.data_dir}` here, and `qdns restore FILE` on a voter: "
-            'see "Restore from a replica" in docs/reference/backups.md.',
+            f"`qdns backup create FILE --data {shlex.quote(str(settings.data_dir))}` here, "
+            'and `qdns restore FILE` on a voter: see "Restore from a replica" in docs/reference/backups.md.',
             exit_code=EXIT_WRONG_SETUP,
         )
     lost = tuple(name for name in membership.voters if name != settings.node)

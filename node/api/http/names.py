@@ -10,6 +10,7 @@ from node.api.http.problem_details import Problem, invalid_body
 from node.state.model.command import ZoneSettings
 from node.state.state import State, ZoneView
 from node.state.zone_defaults import initial_settings
+from node.util.shell import quote_word
 from node.util.text import and_more
 from node.zone.name import (
     TEXT_CHARACTERS_MAX,
@@ -140,7 +141,9 @@ def named_zone(state: State, text: str, name: Name | None = None) -> Zone:
     if zone is None:
         above = closest_zone(state, apex)
         if above:
-            hint = f"it is in the zone {format_name(above.name)}: qdns record show {format_name(apex)}"
+            hint = (
+                f"it is in the zone {format_name(above.name)}: qdns record show {quote_word(format_name(apex))}"
+            )
         else:
             hint = _zones_hint(state)
         raise Problem("not_found", f"there is no zone {format_name(apex)}", hint)

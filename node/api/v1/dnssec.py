@@ -25,6 +25,7 @@ from node.imports.keys import GivenKey, choose_keys, opt_out_flags, require_one_
 from node.state.apply.signing import roll_problem
 from node.state.model.command_types import NoteDs, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, State, ZoneSigning
+from node.util.shell import quote_word
 from node.zone.check import iter_signing_findings
 from node.zone.dnssec.key_algorithms import RSA_ALGORITHMS
 from node.zone.dnssec.keys import ALGORITHMS, CannotSign, Keyring, ZoneKey
@@ -128,7 +129,9 @@ def sign_with_keys(context: ApiContext, zone: Name, body: SignBody) -> tuple[Sig
     state = context.state()
     if zone in state.signing:
         raise Problem(
-            "conflict", f"{format_name(zone)} is already signed", f"qdns dnssec status {format_name(zone)}"
+            "conflict",
+            f"{format_name(zone)} is already signed",
+            f"qdns dnssec status {quote_word(format_name(zone))}",
         )
     present = named_zone(state, format_name(zone))
     given = [GivenKey(file.name, file.private_key, file.public_key) for file in body.keys]
@@ -177,18 +180,17 @@ def propose_roll(context: ApiContext, request: Request) -> Proposal:
     algorithm = signing.keys[-1].algorithm
     if body.algorithm:
         if ALGORITHMS[body.algorithm] == algorithm and signing.step == "signed":
-            hint = f"to replace only the key: qdns dnssec roll {format_name(zone)}"
+            hint = f"to replace only the key: qdns dnssec roll {quote_word(format_name(zone))}"
             raise Problem("conflict", f"{format_name(zone)} already uses the algorithm {body.algorithm}", hint)
         algorithm = ALGORITHMS[body.algorithm]
     # An RSA key takes seconds, in threads that all clients share, and emergency roll-overs can be repeated at once.
     if algorithm in RSA_ALGORITHMS and request.identity.is_limited:
-        hint = (
-            f"ask an administrator, or change to P-256: qdns dnssec roll {format_name(zone)} --algorithm p256"
-        )
+        command = f"qdns dnssec roll {quote_word(format_name(zone))} --algorithm p256"
+        hint = f"ask an administrator, or change to P-256: {command}"
         raise Problem("forbidden", f"a new RSA key for {format_name(zone)} needs the scope admin", hint)
     # Applying checks this, too, but only after the key is made.
     if problem := roll_problem(zone, signing, is_emergency=body.emergency):
-        raise Problem("conflict", problem, f"qdns dnssec status {format_name(zone)}")
+        raise Problem("conflict", problem, f"qdns dnssec status {quote_word(format_name(zone))}")
     with _usable_keyring(context, needs_all=False) as keyring:
         # The new key signs everything, so it gets the size of the ZSK: that of the KSK would be slower.
         key = keyring.new_key(zone, algorithm, signing.keys[0].bits)
@@ -248,10 +250,13 @@ def _signed_zone(state: State, request: Request) -> tuple[Name, ZoneSigning]:
         return zone, signing
     if present.is_signed:
         text = f"{format_name(zone)} is signed elsewhere; to sign it here, import its key"
+        key_prefix = quote_word(f"K{format_name(zone)}")
         raise Problem(
-            "not_found", text, f"qdns dnssec import {format_name(zone)} K{format_name(zone)}.*.private"
+            "not_found", text, f"qdns dnssec import {quote_word(format_name(zone))} {key_prefix}.*.private"
         )
-    raise Problem("not_found", f"{format_name(zone)} is not signed", f"qdns dnssec sign {format_name(zone)}")
+    raise Problem(
+        "not_found", f"{format_name(zone)} is not signed", f"qdns dnssec sign {quote_word(format_name(zone))}"
+    )
 
 
 def _now_s(context: ApiContext) -> int:

@@ -41,6 +41,7 @@ from node.state.model.command import Member
 from node.state.model.command_types import JoinToken, UseJoinToken
 from node.state.state import JoinTokenState, Refused
 from node.util.addresses import certified_hosts, host_of, is_loopback, node_hosts, parse_api_url, port_of
+from node.util.shell import quote_word
 from node.util.text import format_seconds, is_printable
 from raft.identity import NodeIdentity
 from raft.network.certificates import key_id
@@ -251,7 +252,9 @@ def _require_granted_host(context: ApiContext, request: Request, token: JoinToke
     if token.host:
         if host != token.host:
             raise Problem(
-                "forbidden", f"the join token is for the address {token.host}", f"use --address {token.host}"
+                "forbidden",
+                f"the join token is for the address {token.host}",
+                f"use --address {quote_word(token.host)}",
             )
         return
     replaced = _members(context).get(token.replaces)
@@ -263,7 +266,7 @@ def _require_granted_host(context: ApiContext, request: Request, token: JoinToke
         raise Problem(
             "forbidden",
             f"this machine connects from {request.client}, and its join token does not permit the address {host}",
-            f"if that is its address, get a token for it: qdns node {command} {host}",
+            f"if that is its address, get a token for it: qdns node {command} {quote_word(host)}",
         )
 
 

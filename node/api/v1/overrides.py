@@ -39,6 +39,7 @@ from node.state.model.command import Command, steps_of
 from node.state.model.command_types import ClearOverrides, EndHolds, EndpointKey, SetMaintenance, SetOverrides
 from node.state.state import Accepted, EndpointState, ServiceState, State, addresses_of, find_service_targets
 from node.util.cancellation import until_cancelled
+from node.util.shell import quote_word
 from node.util.text import PATTERN_CHARACTERS_MAX, Glob
 from node.util.validation import Require
 from node.zone.name import format_name, try_encode_labels
@@ -430,7 +431,8 @@ def _split_for_failover(
     for key, override in stored.overrides:
         if override.kind == "drain" and key in partly_chosen:  # ending it would bring back all its addresses
             detail = f"{pattern} is an address of {key}, which is drained as a whole"
-            raise Problem("conflict", detail, f"qdns endpoint undrain {format_name(stored.service.fqdn)}/{key}")
+            place = f"{format_name(stored.service.fqdn)}/{key}"
+            raise Problem("conflict", detail, f"qdns endpoint undrain {quote_word(place)}")
         if override.kind == "down" and key in rows and rows[key].host in targets:
             chosen.add(key)
 

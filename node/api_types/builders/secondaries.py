@@ -1,6 +1,5 @@
 """Find out how far a secondary is behind, from the serial that it answers with."""
 
-import shlex
 from functools import partial
 from typing import Literal
 
@@ -8,6 +7,7 @@ from node.api_types.secondaries import SecondaryLag
 from node.state.apply.catalogs import catalog_of
 from node.state.model.zone_settings import settings_index, zone_settings
 from node.state.state import State, is_read_only, iter_events_after, why_read_only, zone_lifetime
+from node.util.shell import quote_word
 from node.zone.name import Name, format_name
 from node.zone.rrset import SOA, rdata_to_text
 from node.zone.serial import MODULUS, add, is_newer
@@ -73,7 +73,7 @@ def _advise_on_higher_serial(state: State, zone: Zone, serial: int) -> str:
     The secondary's answer may be forged, so the decision is left to the operator.
     """
     name = format_name(zone.name)
-    force = f"force a transfer on the secondary; with BIND: rndc retransfer {shlex.quote(name)}"
+    force = f"force a transfer on the secondary; with BIND: rndc retransfer {quote_word(name)}"
     if is_read_only(state, zone):
         return f"The zone is {why_read_only(state, zone.name)}, so {force}"
     distance = (serial - zone.serial) % MODULUS
@@ -84,7 +84,5 @@ def _advise_on_higher_serial(state: State, zone: Zone, serial: int) -> str:
     assert soa is not None
     raised = add(zone.serial, min(distance + _SERIAL_MARGIN, _INCREMENT_MAX))
     value = rdata_to_text(SOA, soa_with_serial(soa, raised).rdatas[0])
-    arguments = [name, "SOA", value]
-    if name.startswith("-") or value.startswith("-"):
-        arguments.insert(0, "--")
-    return f"If the cluster has the right data, raise its serial: qdns record set {shlex.join(arguments)}"
+    command = f"qdns record set {quote_word(name)} SOA {quote_word(value)}"
+    return f"If the cluster has the right data, raise its serial: {command}"

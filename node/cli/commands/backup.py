@@ -27,6 +27,7 @@ from node.cli.output import Printer, size, write_stderr
 from node.cli.session import Session
 from node.cli.times import grouped
 from node.util.progress import show_progress
+from node.util.shell import quote_word
 
 if TYPE_CHECKING:
     from node.state.backup import BackupHeader, BackupReader
@@ -229,7 +230,8 @@ def restore_zone(session: Session, file: Path, zone: str, cluster: str | None) -
     expected = cluster or session.client.read(ClusterStatus, "/v1/status").cluster
     if origin != expected:
         raise usage(
-            f"{file} is from the cluster {origin}, not {expected}", f"to use it, add --cluster {origin}"
+            f"{file} is from the cluster {origin}, not {expected}",
+            f"to use it, add --cluster {quote_word(origin)}",
         )
     path = f"/v1/zones/{segment(format_name(saved.zone))}/backup"
     params = {"dry_run": "true"} if session.settings.dry_run else {}
@@ -283,7 +285,8 @@ def _api_url(session: Session, node: str) -> str:
         raise usage(f"the API address of {node} is unknown", "use --api URL")
     if session.client.withholds_token(url):
         raise usage(
-            f"your token is sent only to addresses that you specify, and {node} is at {url}", f"use --api {url}"
+            f"your token is sent only to addresses that you specify, and {node} is at {url}",
+            f"use --api {quote_word(url)}",
         )
     return url
 

@@ -2,7 +2,6 @@
 
 import base64
 import re
-import shlex
 import zlib
 from collections.abc import Sequence
 from pathlib import Path
@@ -25,6 +24,7 @@ from node.cli.status_view import split_replicas
 from node.cli.writes import write_options
 from node.state.apply.catalogs import CATALOG
 from node.util.addresses import is_any, is_loopback, join, parse_endpoint
+from node.util.shell import quote_word
 from node.util.text import pluralize
 
 Address = tuple[str, int]
@@ -173,7 +173,7 @@ def _render(server: str, values: Json) -> str:
     import jinja2
 
     templates = jinja2.Environment(loader=jinja2.PackageLoader("node.cli", "secondaries"), trim_blocks=True)  # noqa: S701 - not HTML
-    templates.filters |= {"quote": shlex.quote, "endpoint": lambda address: join(*address)}
+    templates.filters |= {"quote": quote_word, "endpoint": lambda address: join(*address)}
     return templates.get_template(f"{server}.j2").render(values).rstrip()
 
 

@@ -19,6 +19,7 @@ from node.cli.session import Session
 from node.cli.times import until, utc_minute
 from node.cli.writes import write_options, yes_option
 from node.util.progress import show_progress
+from node.util.shell import quote_word
 from node.util.text import format_seconds
 
 KEY_BYTES_MAX = 10_000
@@ -80,9 +81,9 @@ def sign_zone(session: Session, zone: str, nsec3: bool, algorithm: str | None) -
         body["algorithm"] = algorithm
     with show_progress(f"Signing {zone}"):
         reply = session.client.write("PUT", _path(zone), body)
-    session.undo_command = f"qdns dnssec unsign {zone}"
+    session.undo_command = f"qdns dnssec unsign {quote_word(zone)}"
     _report_signed(session, zone, reply)
-    session.remark(f"next: qdns dnssec ds {zone}   shows the DS record for the parent zone")
+    session.remark(f"next: qdns dnssec ds {quote_word(zone)}   shows the DS record for the parent zone")
 
 
 def _report_signed(session: Session, zone: str, reply: Json, key_files: str = "") -> None:
@@ -111,7 +112,7 @@ def _wait_until_signed(session: Session, zone: str) -> bool:
                 deadline_s = time.monotonic() + STALL_S
                 most_signed = counts.signed_names
                 progress.detail = f"{most_signed:,} of {counts.total_names:,} names"
-    hint = session.out.commands(f"qdns dnssec status {zone}")
+    hint = session.out.commands(f"qdns dnssec status {quote_word(zone)}")
     write_stderr(
         f"warning: stopped waiting after {format_seconds(STALL_S)} without progress; check later with {hint}"
     )
@@ -171,10 +172,10 @@ def _confirmation(row: SignedZone) -> str:
     if row.step == "withdraw-ds":
         return (
             "if the nodes cannot query the parent zone, wait until the DS has been gone for its TTL plus the key's "
-            f"(usually 1 hour); then: qdns dnssec unsign {row.zone} --force"
+            f"(usually 1 hour); then: qdns dnssec unsign {quote_word(row.zone)} --force"
         )
     if row.step == "replace-ds":
-        command = f"qdns dnssec ds-seen {row.zone} {row.keys[-1].tag}"
+        command = f"qdns dnssec ds-seen {quote_word(row.zone)} {row.keys[-1].tag}"
         return f"if the nodes cannot query the parent zone and it has the expected DS: {command}"
     return ""
 
@@ -194,7 +195,9 @@ def show_ds(session: Session, zone: str) -> None:
         return
     if not row.ds:
         when = "yet" if row.step == "signing" else "now"
-        raise usage(f"{row.zone} should have no DS {when}: {row.text}", f"qdns dnssec status {zone}")
+        raise usage(
+            f"{row.zone} should have no DS {when}: {row.text}", f"qdns dnssec status {quote_word(zone)}"
+        )
     if row.step == "signed" and row.next_at and not row.ds_seen:
         write_stderr(f"warning: {row.zone} is {row.text}; {_UNSIGNED}")
     for text in row.ds:
@@ -243,7 +246,7 @@ def roll_key(session: Session, zone: str, emergency: bool, algorithm: str | None
         body["algorithm"] = algorithm
     reply = session.client.write("POST", f"{_path(zone)}/roll", body)
     report(session.out, "started", f"key rollover of {zone}", reply)
-    session.remark(f"next: qdns dnssec status {zone}")
+    session.remark(f"next: qdns dnssec status {quote_word(zone)}")
 
 
 @dnssec.command("unsign", example="qdns dnssec unsign example.org")
@@ -265,7 +268,7 @@ def unsign_zone(session: Session, zone: str, force: bool) -> None:
         report(session.out, "removed", f"signatures of {zone}", reply)
     else:
         report(session.out, "started", f"unsigning of {zone}", reply)
-        session.remark(f"next: qdns dnssec status {zone}")
+        session.remark(f"next: qdns dnssec status {quote_word(zone)}")
 
 
 @dnssec.command("import", example="qdns dnssec import example.org Kexample.org.+013+12345.private")

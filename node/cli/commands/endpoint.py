@@ -1,7 +1,6 @@
 """The command ``qdns endpoint``."""
 
 import ipaddress
-import shlex
 from functools import partial
 
 import click
@@ -21,6 +20,7 @@ from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, make_options, require_changes
 from node.cli.writes import write_options
 from node.health.endpoint_texts import label_with_address
+from node.util.shell import quote_word
 from node.util.text import format_seconds
 
 _CREATE = "qdns endpoint create www.example.org/192.0.2.12"
@@ -111,12 +111,16 @@ def _require(service: ServiceRow, word: str) -> Json:
         return settings
     if row := _find_address(service, word):
         message = f"{row.address} is not an endpoint of its own, but an address of {row.host}"
-        hint = f"change the records of {row.host}, or: qdns endpoint drain {fqdn}/{row.address}"
+        hint = (
+            f"change the records of {row.host}, or: qdns endpoint drain {quote_word(f'{fqdn}/{row.address}')}"
+        )
         raise Failure(message, ExitCode.NOT_FOUND, hint=hint)
     if any(row.address == word for row in service.endpoints):
         message = f"{word} was replaced, and only stays until a new endpoint is up"
-        raise Failure(message, ExitCode.NOT_FOUND, hint=f"qdns service show {fqdn}")
-    raise Failure(f"{fqdn} has no endpoint {word}", ExitCode.NOT_FOUND, hint=f"qdns endpoint list {fqdn}")
+        raise Failure(message, ExitCode.NOT_FOUND, hint=f"qdns service show {quote_word(fqdn)}")
+    raise Failure(
+        f"{fqdn} has no endpoint {word}", ExitCode.NOT_FOUND, hint=f"qdns endpoint list {quote_word(fqdn)}"
+    )
 
 
 @endpoint.command("show", example="qdns endpoint show www.example.org/192.0.2.12")
@@ -157,7 +161,7 @@ def create_endpoint(session: Session, /, place: str, **options: object) -> None:
     # Without the service, the API explains the error.
     service = session.client.read_optional(ServiceRow, f"/v1/services/{segment(fqdn)}")
     if service and _find(service, address):
-        hint = f"qdns endpoint set {place}"
+        hint = f"qdns endpoint set {quote_word(place)}"
         raise Failure(f"{fqdn} already has the endpoint {address}", ExitCode.CONFLICT, hint=hint)
     reply = session.client.write("PUT", _path(fqdn, address), given_keys(options) or None)
     report(session.out, "added", f"endpoint {fqdn}/{address}", reply)
@@ -224,7 +228,7 @@ def drain(session: Session, /, places: tuple[str, ...], for_s: float | None) -> 
     like qdns wait.
     """
     _override(session, places, "drain", "drained", for_s)
-    session.undo_command = f"qdns endpoint undrain {shlex.join(places)}"
+    session.undo_command = f"qdns endpoint undrain {' '.join(map(quote_word, places))}"
 
 
 @endpoint.command("undrain", example="qdns endpoint undrain 'www.example.org/*'")
@@ -270,7 +274,7 @@ def force(
     else:
         action = f"force-{verdict}"
         word = f"forced {verdict}"
-        session.undo_command = f"qdns endpoint force {shlex.join(places)} auto"
+        session.undo_command = f"qdns endpoint force {' '.join(map(quote_word, places))} auto"
     _override(session, places, action, word, for_s)
 
 

@@ -3,7 +3,6 @@
 import hashlib
 import ipaddress
 import secrets
-import shlex
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -55,6 +54,7 @@ from node.util.addresses import (
     source_address,
 )
 from node.util.join_token import join_command
+from node.util.shell import quote_word
 from node.util.text import pluralize
 from node.zone.name import BadName, fold_name, from_text
 from raft.identity import NodeIdentity
@@ -335,7 +335,7 @@ def init(
         if zones:
             raise usage(
                 "--zone needs --node",
-                f"create the zone when the nodes have joined: qdns zone create {zones[0]}",
+                f"create the zone when the nodes have joined: qdns zone create {quote_word(zones[0])}",
             )
         _create_first_node(session, cluster, options, Installation(out, session.environ))
         return
@@ -442,7 +442,7 @@ def _rehearsal_options(machine: LocalMachine, installation: Installation, number
     name = f"{machine.name.rstrip('0123456789')}{number}"
     name = f"{machine.name}-{number}" if name == machine.name else name
     folder = installation.directory
-    out = shlex.quote(str(folder.with_name(name if folder.name == machine.name else f"{folder.name}-{name}")))
+    out = quote_word(folder.with_name(name if folder.name == machine.name else f"{folder.name}-{name}"))
     return f" --name {name} --address {address.removesuffix(f':{RAFT_PORT}')} --out {out}"
 
 
@@ -540,11 +540,11 @@ def _show_created(session: Session, new: NewCluster, out: Path, paths: Sequence[
 
 def _show_next_local(session: Session, new: NewCluster, out: Path) -> None:
     say = session.out.line
-    option = "" if out == Path() else f" -c {shlex.quote(str(out / CONFIG_NAME))}"
+    option = "" if out == Path() else f" -c {quote_word(out / CONFIG_NAME)}"
     say("Next, start the cluster on this machine:")
     say(f"  qdns cluster up{option}")
     if new.zones:
-        say(f"  dig SOA {new.zones[0]} @{new.nodes[0].host} -p {LOOPBACK_DNS_PORT}")
+        say(f"  dig SOA {quote_word(new.zones[0])} @{new.nodes[0].host} -p {LOOPBACK_DNS_PORT}")
 
 
 def _show_next_remote(session: Session, new: NewCluster, out: Path) -> None:
@@ -558,8 +558,10 @@ def _show_next_remote(session: Session, new: NewCluster, out: Path) -> None:
     say("  qdns config check && qdns run")
     say("The cluster begins when all nodes run.")
     say(f"Keep {out / ADMIN_TOKEN} on this machine: the nodes have only its hash. Show the state from here:")
-    options = f"--api https://{new.nodes[0].api_authority} --ca {shlex.quote(str(out / 'tls/ca.pem'))}"
-    say(f"  QDNS_TOKEN_FILE={shlex.quote(str(out / ADMIN_TOKEN))} qdns status {options}")
+    options = (
+        f"--api {quote_word(f'https://{new.nodes[0].api_authority}')} --ca {quote_word(out / 'tls/ca.pem')}"
+    )
+    say(f"  QDNS_TOKEN_FILE={quote_word(out / ADMIN_TOKEN)} qdns status {options}")
 
 
 def _copy(node: InitialNode, out: Path) -> str:
@@ -575,4 +577,4 @@ def _copy(node: InitialNode, out: Path) -> str:
         "secrets",
     )
     unpack = f"mkdir -p {HOME} && tar -x --no-same-owner -C {HOME}"
-    return f"tar -C {shlex.quote(str(out))} -c {' '.join(names)} | ssh root@{node.host} {shlex.quote(unpack)}"
+    return f"tar -C {quote_word(out)} -c {' '.join(names)} | ssh root@{node.host} {quote_word(unpack)}"

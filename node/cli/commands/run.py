@@ -19,6 +19,7 @@ from node.cli.stored_login import mark_dev_running, read_login
 from node.cli.writes import dry_run_option, reason_option
 from node.util.import_check import foreign_package
 from node.util.lean_imports import import_requests, import_without
+from node.util.shell import quote_word
 
 if TYPE_CHECKING:
     from node.config.model import Config
@@ -185,7 +186,7 @@ def dev(session: Session, with_demo: bool, data: Path | None, dns_port: int, api
             write_stderr(
                 f"warning: you are logged in to {login.urls[0]}, "
                 "so qdns commands need an address while this node runs\n"
-                f"To use this node, run: export QDNS_API={url}"
+                f"To use this node, run: export QDNS_API={quote_word(url)}"
             )
 
     demo.require_dev_ports(dns_port, api_port)

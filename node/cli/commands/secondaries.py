@@ -21,6 +21,7 @@ from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.cli.times import ago, until
 from node.cli.writes import write_options
+from node.util.shell import quote_word
 from node.util.text import format_duration, pluralize
 
 _STATES = {
@@ -90,7 +91,7 @@ def source_fields(source: ZoneSource | None) -> list[tuple[str, object]]:
 def _await_refresh(session: Session, name: str, index: int) -> None:
     """Show the result of the refresh that a write requested. Raises ``Failure`` if it failed."""
     end_s = time.monotonic() + WAIT_S
-    hint = f"qdns zone show {name}"
+    hint = f"qdns zone show {quote_word(name)}"
     while True:
         row = session.client.read(ZoneRow, f"/v1/zones/{segment(name)}", min_index=index)
         source = row.source

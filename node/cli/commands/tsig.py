@@ -25,6 +25,7 @@ from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.cli.writes import write_options
 from node.state.apply.sealed_tables import TSIG_KEY
+from node.util.shell import quote_word
 from node.zone.name import fold_name, try_encode_labels
 
 
@@ -88,7 +89,7 @@ def create_tsig(session: Session, name: str, secret_file: Path | None, **options
         body["secret"] = base64.b64encode(secrets.token_bytes(digest_bytes)).decode()
     secret = body["secret"]
     name = try_encode_labels(name)  # the programs that read the printed key do not convert its name
-    hint = f"qdns tsig delete {name}   or choose another name"
+    hint = f"qdns tsig delete {quote_word(name)}   or choose another name"
     reply = create(session, TSIG_KEY, name, body, hint=hint)
     if not session.out.is_for_people:
         session.out.document({"name": name, "algorithm": algorithm, "secret": secret, **reply})

@@ -5,7 +5,6 @@ import ipaddress
 import os
 import pwd
 import re
-import shlex
 import socket
 import time
 from collections.abc import Callable, Collection, Mapping
@@ -46,6 +45,7 @@ from node.util.addresses import (
     source_address,
 )
 from node.util.field_types import WORD
+from node.util.shell import quote_word
 from raft.storage.set_aside import data_names
 
 CONFIG_NAME: Final = "cluster.toml"
@@ -169,7 +169,7 @@ def start_advice(config: Config) -> str:
     path = config.path and config.path.absolute()
     if path and is_run_by_systemd(path.parent):
         return f"systemctl start {SERVICE}"
-    option = "" if path in (None, HOME / CONFIG_NAME) else f" -c {shlex.quote(str(path))}"
+    option = "" if path in (None, HOME / CONFIG_NAME) else f" -c {quote_word(path)}"
     if config.cluster.node is not None:  # the file of one machine, from qdns init or qdns join
         return f"qdns cluster up --detach{option}"
     return f"qdns run --node {config.node.name}{option}"
@@ -192,7 +192,7 @@ class Installation:
     @property
     def config_option(self) -> str:
         """The option that other commands need to find this node. It is empty or begins with a space."""
-        return "" if self.is_system_wide else f" -c {shlex.quote(str(self.config_path))}"
+        return "" if self.is_system_wide else f" -c {quote_word(self.config_path)}"
 
     @property
     def start_command(self) -> str:
@@ -207,7 +207,7 @@ class Installation:
 
         The old files are kept, because their secret is needed to decrypt the old data.
         """
-        folder = shlex.quote(str(self.directory))
+        folder = quote_word(self.directory)
         return (
             f"stop the node, run `qdns node set-aside{self.config_option}`, "
             f"then `mv --backup=numbered -T {folder} {folder}.old`"
@@ -289,7 +289,7 @@ class Installation:
                 hint=f"to keep using it: {self.start_command}; to set up another node here: {self.start_over_advice}",
             )
         if data_names(data_dir):
-            hint = f"qdns node set-aside --data {shlex.quote(str(data_dir))}"
+            hint = f"qdns node set-aside --data {quote_word(data_dir)}"
             raise Failure(f"{data_dir} has the data of an earlier node", ExitCode.CONFLICT, hint=hint)
         if len(bytes(self._socket(machine.name))) > _SOCKET_PATH_BYTES_MAX:
             raise usage(

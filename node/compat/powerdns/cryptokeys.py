@@ -19,6 +19,7 @@ from node.compat.powerdns.bodies import PowerDnsBody
 from node.compat.powerdns.handlers import find_zone, no_content, powerdns_route
 from node.compat.powerdns.rows import Row
 from node.state.state import Accepted, State
+from node.util.shell import quote_word
 from node.zone.dnssec.key_algorithms import BY_NUMBER
 from node.zone.dnssec.keys import ZoneKey
 from node.zone.name import Name, format_name
@@ -126,7 +127,9 @@ def delete_cryptokey(context: ApiContext, request: Request) -> Proposal:
     zone = find_zone(state, request).name
     if _key(state, zone, request) not in state.signing[zone].ksks:
         raise Problem(
-            "invalid", "the ZSK signs the zone", f"to replace both keys: qdns dnssec roll {format_name(zone)}"
+            "invalid",
+            "the ZSK signs the zone",
+            f"to replace both keys: qdns dnssec roll {quote_word(format_name(zone))}",
         )
     return Proposal(unsign(context, zone), no_content)
 

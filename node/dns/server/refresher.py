@@ -45,6 +45,7 @@ from node.state.model.secondary_types import (
 from node.state.quota_limits import zone_limits
 from node.state.state import Refused, State
 from node.util.addresses import host_of
+from node.util.shell import quote_word
 from node.util.text import one_line
 from node.util.timers import next_period
 from node.util.times import is_in_future
@@ -388,7 +389,7 @@ def _client_of(secondary: SecondaryState) -> str:
 
 
 def _force_hint(secondary: SecondaryState) -> str:
-    return f"if that is intended: qdns zone refresh {format_name(secondary.spec.name)} --force"
+    return f"if that is intended: qdns zone refresh {quote_word(format_name(secondary.spec.name))} --force"
 
 
 def _plan_members(

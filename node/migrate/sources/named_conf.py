@@ -11,6 +11,7 @@ from node.cli.errors import os_reason, usage
 from node.cli.zone_files import resolve_links
 from node.migrate.sources import source
 from node.migrate.sources.source import Found, Loss, Skipped, SourceOptions, SourceZone
+from node.util.shell import quote_word
 from node.zone.files import zone_file
 from node.zone.name import from_text
 from node.zone.rrset import SOA
@@ -203,7 +204,10 @@ def _choose_view(server: _Server, name: str | None) -> Statement:
         choices = ", ".join(views) or "none"
         text = f"choose one view: {choices}" if name is None else f"there is no view {name}; views: {choices}"
         public = server.find_public_view()
-        raise usage(text, f"qdns import {server.path} --view {public.value if public else 'NAME'}")
+        raise usage(
+            text,
+            f"qdns import {quote_word(server.path)} --view {quote_word(public.value if public else 'NAME')}",
+        )
     return views[name]
 
 

@@ -27,6 +27,7 @@ from node.state.model.command import (
 from node.state.model.command_types import AddRdatas, PutRRset
 from node.state.model.secondary_types import PromoteZone
 from node.state.state import Accepted, AliasState, Refused, Result, State, find_publisher
+from node.util.shell import quote_word
 from node.zone.budget import charge, charge_for_loop
 from node.zone.name import Name, format_name, to_text
 from node.zone.rrset import ALIAS, RRset
@@ -84,7 +85,8 @@ def refuse_service_command(draft: Draft, command: Command) -> Refused | None:
         return None
     for fqdn in command.own_services():
         if fqdn in draft.state.aliases:
-            hint = f"change it with qdns record set, or replace it: qdns service create {format_name(fqdn)} --replace"
+            name = quote_word(format_name(fqdn))
+            hint = f"change it with qdns record set, or replace it: qdns service create {name} --replace"
             return draft.refused("conflict", f"{to_text(fqdn)} is an ALIAS record, not a service", hint)
     return None
 
@@ -175,7 +177,7 @@ def _put_alias(draft: Draft, author: _Author, zone: Name, before: RRset | None, 
         hint = "give a name such as lb.example.net, without scheme or port; for an address, use A or AAAA"
         return draft.refused("invalid", f"{text} ALIAS: {target} is not a host name", hint)
     if before is None and find_publisher(draft.state, fqdn) is not None:
-        hint = f"qdns endpoint add {format_name(fqdn)}/{target}"
+        hint = f"qdns endpoint add {quote_word(f'{format_name(fqdn)}/{target}')}"
         return draft.refused("conflict", f"{text} is a service, and cannot have an ALIAS", hint)
     charge(_PUT_STEPS + (len(fqdn) + len(target)) // 2)
     if not 1 <= alias.ttl <= TTL_MAX:

@@ -12,6 +12,7 @@ from node.state.model.command import ZoneSettings
 from node.state.model.zone_settings import apex_rrsets
 from node.state.state import Refused, State, is_catalog
 from node.util.addresses import is_server
+from node.util.shell import quote_word
 from node.util.text import pluralize
 from node.zone.budget import charge
 from node.zone.catalog import (
@@ -113,7 +114,7 @@ def _delete(draft: Draft, edit: Edit[Catalog]) -> Refused | None:
     count = len(members_of(draft.state, name))
     if count and not edit.force:
         detail = f"{format_name(name)} lists {pluralize(count, 'zone')}, which secondaries may delete with it"
-        return draft.refused("conflict", detail, f"qdns catalog delete {format_name(name)} --force")
+        return draft.refused("conflict", detail, f"qdns catalog delete {quote_word(format_name(name))} --force")
     draft.drop_zone(name)
     draft.catalogs[name] = True
     store(draft, edit)

@@ -35,6 +35,7 @@ from node.state.model.command_types import AddRdatas, DeleteRRset, RemoveRdatas
 from node.state.shares import fits_share
 from node.state.state import Refused, Result, ServiceState, State, is_automatic
 from node.util.addresses import read_plain
+from node.util.shell import quote_word
 from node.util.text import pluralize
 from node.zone import class_map
 from node.zone.address_hints import SVCB_TYPES, auto_keys
@@ -413,7 +414,9 @@ def change_rrset(draft: Draft, command: ChangeClassRRset) -> Result:
         types = {other.rrset.type for other in rrsets if other.zone == zone}
         if problem := unserved_reason(state, new) or _cname_conflict(types):
             return draft.refused(
-                "conflict", f"{describe_key(command.key)}: {problem}", f"qdns record show {format_name(name)}"
+                "conflict",
+                f"{describe_key(command.key)}: {problem}",
+                f"qdns record show {quote_word(format_name(name))}",
             )
 
     draft.put_class_rrsets(name, rrsets)
@@ -489,7 +492,8 @@ def refuse_unserved(draft: Draft, names: Iterable[Name]) -> Refused | None:
             reason = unserved_reason(draft.state, row)
             # An RRset that was out of answers before this entry does not block it.
             if reason and (row.index == draft.index or not unserved_reason(draft.base, row)):
-                hint = f"qdns record remove {format_name(name)} {type_to_text(row.rrset.type)} --class {row.class_name}"
+                owner = quote_word(format_name(name))
+                hint = f"qdns record remove {owner} {type_to_text(row.rrset.type)} --class {row.class_name}"
                 return draft.refused("conflict", f"there is {describe_key(row.key)}: {reason}", hint)
     return None
 

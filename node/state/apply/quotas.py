@@ -19,6 +19,7 @@ from node.state.model.command_types import SignZone
 from node.state.model.quota_types import DEFAULTS, LIMIT_MAX, Quota
 from node.state.quota_limits import zone_limits
 from node.state.state import Refused, State
+from node.util.shell import quote_word
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, format_name
 from node.zone.zone import Zone
@@ -51,7 +52,7 @@ class Excess(NamedTuple):
     @property
     def hint(self) -> str:
         """The command that raises it."""
-        return f"qdns quota set --zone {format_name(self.zone)} --{self.limit.replace('_', '-')} NUMBER"
+        return f"qdns quota set --zone {quote_word(format_name(self.zone))} --{self.limit.replace('_', '-')} NUMBER"
 
 
 def quota_problem(quota: Quota) -> str | None:

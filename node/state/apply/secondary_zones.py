@@ -30,6 +30,7 @@ from node.state.model.zone_settings import soa_settings
 from node.state.shares import fits_share
 from node.state.state import Refused, Result, State, count_publishers, is_catalog, iter_publishers, zone_above
 from node.util.addresses import is_server
+from node.util.shell import quote_word
 from node.util.text import one_line
 from node.util.times import is_in_future
 from node.zone.budget import LIMITED_STEPS_MAX, charge_for_loop
@@ -179,14 +180,16 @@ def _own_zone_refusal(draft: Draft, source: SecondaryZone, *, may_replace: bool)
     if name in state.catalogs or source.is_catalog:
         return draft.refused("conflict", f"{text} already exists")
     if name in state.signing:
-        return draft.refused("conflict", f"the cluster signs {text}", f"qdns dnssec unsign {text}")
+        return draft.refused("conflict", f"the cluster signs {text}", f"qdns dnssec unsign {quote_word(text)}")
     if any(key.zone == name for key in state.leases):
         return draft.refused("conflict", f"{text} has leased records or directories", "delete them first")
     if any(class_rrset.zone == name for class_rrset in iter_class_rrsets(state)):
         return draft.refused("conflict", f"{text} has records for client classes", "delete them first")
     if not may_replace:
         detail = f"{text} is the cluster's own zone, and the primary's records would replace its records"
-        return draft.refused("conflict", detail, f"qdns zone follow {text} --primary ADDRESS --replace")
+        return draft.refused(
+            "conflict", detail, f"qdns zone follow {quote_word(text)} --primary ADDRESS --replace"
+        )
     return None
 
 
@@ -247,7 +250,9 @@ def promote_zone(draft: Draft, command: PromoteZone) -> Result:
     for name in (command.zone, *names):
         if draft.state.secondary_zones[name].status == "empty":
             return draft.refused(
-                "conflict", f"{format_name(name)} was never transferred", f"qdns zone show {format_name(name)}"
+                "conflict",
+                f"{format_name(name)} was never transferred",
+                f"qdns zone show {quote_word(format_name(name))}",
             )
     for name in names:
         draft.put_row("secondary_zones", name, None)

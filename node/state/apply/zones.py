@@ -29,6 +29,7 @@ from node.state.state import (
     iter_publishers,
     parent_zone,
 )
+from node.util.shell import quote_word
 from node.zone.address_hints import SVCB_TYPES, auto_targets
 from node.zone.budget import charge, charge_for_loop
 from node.zone.lease import LeaseKey
@@ -135,7 +136,9 @@ def _ds_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
     if overlay.get((zone.name, DS)) is not None:
         above = parent_zone(draft.state, zone.name)
         hint = (
-            "give it to your registrar" if above is None else f"add it there: --zone {format_name(above.name)}"
+            "give it to your registrar"
+            if above is None
+            else f"add it there: --zone {quote_word(format_name(above.name))}"
         )
         return draft.refused(
             "invalid", f"{to_text(zone.name)} DS: this record belongs in the parent zone", hint
@@ -147,7 +150,7 @@ def _ds_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
             if (name, DS) in overlay:
                 hint = "add the NS records first"
             else:
-                hint = f"qdns record remove {text} DS --zone {format_name(zone.name)}"
+                hint = f"qdns record remove {quote_word(text)} DS --zone {quote_word(format_name(zone.name))}"
             return draft.refused("conflict", f"{text} cannot have a DS without NS records", hint)
     return None
 
@@ -190,7 +193,7 @@ def _managed_problem(draft: Draft, zone: Zone, name: Name, changes: dict[int, RR
             return draft.refused(
                 "conflict",
                 f"{text} {type_to_text(type_)} belongs to the service {text}",
-                f"change its addresses with qdns endpoint add, remove or drain {format_name(name)}/ADDRESS",
+                f"change its addresses with qdns endpoint add, remove or drain {quote_word(format_name(name))}/ADDRESS",
             )
         # This also holds while the service publishes nothing, or its CNAME could not come back.
         if service_state.service.answer == "cname" and rrset is not None and type_ not in BESIDE_CNAME:
@@ -212,7 +215,7 @@ def _alias_problem(draft: Draft, zone: Zone, name: Name, changes: dict[int, RRse
             return draft.refused("conflict", f"{text} cannot have an ALIAS beside {type_to_text(type_)}", hint)
         if name in zone.aliases and type_ in changes and present is not None:
             detail = f"{text} {type_to_text(type_)} belongs to the ALIAS {text}"
-            return draft.refused("conflict", detail, f"qdns record remove {text} ALIAS")
+            return draft.refused("conflict", detail, f"qdns record remove {quote_word(text)} ALIAS")
     return None
 
 
@@ -445,7 +448,9 @@ def apply_changes(draft: Draft, zone: Zone, command: ChangeZone) -> Overlay | Re
 def zone_not_found(draft: Draft, name: Name) -> Refused:
     """Refuse a command about an unknown zone."""
     text = to_text(name)
-    return draft.refused("not-found", f"there is no zone {text}", f"create it: qdns zone create {text}")
+    return draft.refused(
+        "not-found", f"there is no zone {text}", f"create it: qdns zone create {quote_word(text)}"
+    )
 
 
 # --- creating -------------------------------------------------------------------------------------
@@ -506,7 +511,7 @@ def refuse_takeover(draft: Draft, name: Name, above: Name, use: str) -> Refused:
     """Refuse a new zone to a client that may not change the zone above; ``use`` says how that uses the names."""
     detail = f"the zone {format_name(name)} would take over names of the zone {format_name(above)}, which {use}"
     return draft.refused(
-        "forbidden", detail, f"ask an administrator to run: qdns zone create {format_name(name)}"
+        "forbidden", detail, f"ask an administrator to run: qdns zone create {quote_word(format_name(name))}"
     )
 
 

@@ -11,6 +11,7 @@ from node.state.apply.signing import is_kept
 from node.state.changes.plan import Plan, PlanBuilder, record_name
 from node.state.changes.plan_difference import PlanDifference
 from node.state.state import State, is_read_only, why_read_only
+from node.util.shell import quote_word
 from node.util.text import Glob
 from node.zone.dnssec.signer import SIGNING_TYPES
 from node.zone.mail_records import SpfMechanism, read_spf_mechanisms
@@ -134,7 +135,11 @@ def _keep_services(builder: PlanBuilder, selected: RecordSelection, is_named: Ca
         service = builder.state.services[fqdn].service
         has_address = address is None or any(endpoint.key == address for endpoint in service.endpoints)
         if has_address and selected.zone in (None, service.zone) and is_named(fqdn):
-            builder.keep("service", format_name(fqdn), f"change it with: qdns service edit {format_name(fqdn)}")
+            builder.keep(
+                "service",
+                format_name(fqdn),
+                f"change it with: qdns service edit {quote_word(format_name(fqdn))}",
+            )
 
 
 def _list_spf_records(

@@ -4,7 +4,7 @@ import dataclasses
 import functools
 import hashlib
 import os
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, TypeVar, cast, get_args
 
@@ -114,7 +114,7 @@ def load_source(
         sets_service_defaults="health" in draft.data or "default_ttl" in draft.data.get("dns", {}),
         is_rrdnsd=source.is_json,
         notes=tuple(notes),
-        readable_secrets=objects.readable_secrets,
+        secret_problems=objects.secret_problems,
         warnings=tuple(diagnostics),
         sources=sources,
     )
@@ -127,7 +127,7 @@ class _Objects(NamedTuple):
     zones: Sequence[seed.BuiltZone]
     services: Sequence[Service]
     push_tokens: dict[str, Secret]
-    readable_secrets: dict[Secret, bool]
+    secret_problems: dict[Hashable, str]
 
 
 def _build_objects(
@@ -155,11 +155,11 @@ def _build_objects(
     rules.check_receivers(draft)
     rules.check_records(draft, zones, services)
     rules.check_pushed(draft, services, targets)
-    readable_secrets = rules.check_files(draft, tokens, environ, data_dir, is_replica=own.role == "replica")
+    secret_problems = rules.check_files(draft, tokens, environ, data_dir, is_replica=own.role == "replica")
     if not draft.has_errors:  # the state would refuse most of them again, with a less exact position
         seed.check_seed(draft, members, zones, services_with_paths)
     push_tokens = {target.name: tokens[path] for target, path in targets if path in tokens}
-    return _Objects(zones, services, push_tokens, readable_secrets)
+    return _Objects(zones, services, push_tokens, secret_problems)
 
 
 def _choose(

@@ -7,7 +7,16 @@ from pathlib import PurePath
 _PLAIN = re.compile(r"(?!=)[\w@%+=:,./-]+")
 """Words that mean nothing to a shell. zsh replaces ``=ls`` with the path of that program."""
 _OPTIONS = frozenset({"-o", "--node", "--raft", "--scope", "--stale", "--watch"})
-"""The options that problems advise. They are listed because ``--api`` or ``-c`` can be a DNS name, too."""
+"""The options that problems advise."""
+_COMMANDS_WITH_OPTIONS = (
+    "qdns status ",
+    "qdns backup ",
+    "qdns config ",
+    "qdns node ",
+    "qdns token ",
+    "qdns zone list ",
+)
+"""These take no DNS names. In ``qdns zone show --watch``, the last word is the name of a zone."""
 
 
 def quote_word(value: str | PurePath) -> str:
@@ -22,4 +31,5 @@ def quote_word(value: str | PurePath) -> str:
 
 def format_command(words: Sequence[str]) -> str:
     """Write the ``next`` of a problem as a command line."""
-    return " ".join(word if word in _OPTIONS else quote_word(word) for word in words)
+    options = _OPTIONS if " ".join(words).startswith(_COMMANDS_WITH_OPTIONS) else ()
+    return " ".join(word if word in options else quote_word(word) for word in words)

@@ -174,7 +174,9 @@ def recorded_refusal(problem: Problem) -> RecordRefusal | None:
     if code is None or problem.errors:
         return None
     detail = problem.detail[:_DETAIL_CHARACTERS_MAX]
-    return RecordRefusal(code, detail, problem.hint[:_DETAIL_CHARACTERS_MAX])  # type: ignore[arg-type]
+    # A command that is cut off could lose a closing quote.
+    hint = problem.hint if len(problem.hint) <= _DETAIL_CHARACTERS_MAX else ""
+    return RecordRefusal(code, detail, hint)  # type: ignore[arg-type]
 
 
 def _key(text: str) -> str:

@@ -389,7 +389,9 @@ def _client_of(secondary: SecondaryState) -> str:
 
 
 def _force_hint(secondary: SecondaryState) -> str:
-    return f"if that is intended: qdns zone refresh {quote_word(format_name(secondary.spec.name))} --force"
+    # This text goes into events and the log, where escapes and the limit on its length would break any quotes.
+    name = format_name(secondary.spec.name)
+    return f"if that is intended: qdns zone refresh {name if quote_word(name) == name else 'ZONE'} --force"
 
 
 def _plan_members(

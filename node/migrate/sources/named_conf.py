@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import re
+import shlex
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -206,7 +207,7 @@ def _choose_view(server: _Server, name: str | None) -> Statement:
         public = server.find_public_view()
         raise usage(
             text,
-            f"qdns import {quote_word(server.path)} --view {quote_word(public.value if public else 'NAME')}",
+            f"qdns import {quote_word(server.path)} --view {shlex.quote(public.value if public else 'NAME')}",
         )
     return views[name]
 

@@ -8,13 +8,17 @@ import subprocess
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from unittest.mock import Mock
 
 import httpx
 import pytest
 
+from node.api.http.problem_details import Problem
+from node.api.http.routes import recorded_refusal
 from node.api.server import ApiServer
 from node.cli.api_address import segment
 from node.daemon.problem_monitor import ProblemMonitor
+from node.dns.server import refresher
 from node.notify.alarms import CONFIRMING_ROUNDS
 from node.notify.problems import START_ROUNDS
 from node.notify.settings import NotifierSettings, Receiver, Webhook
@@ -109,7 +113,10 @@ def printed(result: Result) -> str:
 
 def read_cli(operator: Operator) -> None:
     place = f"{operator.service}/192.0.2.21"
-    operator.expect(printed(operator.run("wait 192.0.2.148")), "wait", operator.host)
+    refusal = printed(operator.run("wait 192.0.2.148"))
+    operator.expect(refusal, "wait", operator.host)
+    # Some paste the whole hint, whose words after the semicolon then become a command too.
+    assert re.search(r"hint: qdns find 192.0.2.148; if [a-z ]+: qdns wait ", refusal)
     operator.follow(
         printed(operator.run("service create SERVICE 192.0.2.9 --check none")), "service show", operator.service
     )
@@ -236,7 +243,30 @@ def test_word_is_quoted_only_if_necessary(value: str | Path, expected: str) -> N
 
 def test_options_of_problems_stay_options() -> None:
     source = "".join(path.read_text() for path in ROOT.glob("node/monitoring/*.py"))
-    commands = " ".join(re.findall(r'"qdns[ "].*', source))
-    options = sorted(set(re.findall(r'(?<=[ "])--?[a-z][a-z-]*', commands)))
-    assert "--watch" in options
-    assert format_command(options) == " ".join(options)
+    source = re.sub(
+        r"\{[\w.]+\}",
+        "NAME",
+        source.replace('"qdns", "zone", "list", "-o", "wide"', '"qdns zone list -o wide"'),
+    )
+    commands = re.findall(r'"(qdns [\w ]* --?[a-z][\w -]*)"', source)
+    assert "qdns status --watch" in commands
+    assert "qdns zone list -o wide" in commands
+    assert [format_command(command.split()) for command in commands] == commands
+
+
+def test_zone_with_the_name_of_an_option_stays_a_name() -> None:
+    assert format_command(["qdns", "zone", "show", "--watch"]) == r"qdns zone show '\045-watch'"
+
+
+def test_retry_gets_no_command_that_is_cut_off() -> None:
+    hint = "qdns record show " + quote_word("'" * 200)
+    refusal = recorded_refusal(Problem("not_found", "there is no such zone", hint))
+    assert refusal is not None
+    assert refusal.hint == ""
+
+
+@pytest.mark.parametrize(("zone", "word"), [("example.net", "example.net"), ("a'`canary`'b.test", "ZONE")])
+def test_command_in_the_log_has_no_name_that_needs_quotes(zone: str, word: str) -> None:
+    secondary = Mock()
+    secondary.spec.name = from_text(zone)
+    assert refresher._force_hint(secondary).endswith(f"qdns zone refresh {word} --force")

@@ -303,6 +303,6 @@ def play_scenario(name: str, text: str) -> None:
             continue
         try:
             player.play(words)
-        except AssertionError as error:
-            raise AssertionError(f"{name}:{number}: {line}: {error}") from None
+        except Exception as error:  # also a word that is misspelled or lacks an argument
+            raise AssertionError(f"{name}:{number}: {line}: {error}") from error
     assert to_text(WWW) == to_text(player.known.service.fqdn)

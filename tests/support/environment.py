@@ -32,6 +32,7 @@ PROGRAM_VARIABLES = CA_VARIABLES | {
     "FORCE_COLOR",
     "LINES",
     "NO_COLOR",
+    "SUDO_UID",
     "TERM",
     "VISUAL",
     "XDG_CONFIG_HOME",

@@ -253,6 +253,7 @@ _ORIGINS = (
     "sets_service_defaults",
     "is_rrdnsd",
     "notes",
+    "secret_problems",
     "warnings",
     "sources",
     "shared_hashes",

@@ -18,7 +18,6 @@ REFUSAL = "another user's symbolic link"
 @pytest.fixture(name="backups")
 def _backups(open_folder: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return a folder of another user. Beside it is root's folder ``etc`` with the file ``shadow``."""
-    monkeypatch.delenv("SUDO_UID", raising=False)
     monkeypatch.chdir(open_folder)
     Path("etc").mkdir(0o755)
     Path("etc/shadow").write_bytes(b"precious")

@@ -16,7 +16,7 @@ async def closed_loop(workers: int, seconds: float, act: Callable[[], Awaitable[
 
     async def work() -> None:
         now_s = time.perf_counter()
-        while now_s - begun_s < seconds:
+        while now_s - begun_s < seconds or not took_s:  # a stall may use up a short run before its first call
             await act()
             before_s = now_s
             now_s = time.perf_counter()

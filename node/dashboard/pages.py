@@ -105,7 +105,7 @@ def _search_page(
         context,
         request,
         part="search",
-        command=f"qdns find {quote_word(words) or 'WORD'}",
+        command=f"qdns find {quote_word(words or 'WORD')}",
         words=words,
         matches=matches,
         is_cut=is_cut,

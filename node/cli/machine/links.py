@@ -80,7 +80,7 @@ def _is_special(status: os.stat_result) -> bool:
 
 
 def _is_unrestricted(link: os.stat_result) -> bool:
-    """Return whether this process may follow a link whoever owns it: it is not root's, or the link is in /proc."""
+    """Return whether this process may follow any owner's link: root does not run it, or the link is in /proc."""
     with contextlib.suppress(OSError):  # /proc may not be mounted
         if link.st_dev == os.lstat("/proc/self").st_dev:
             return True
@@ -98,12 +98,13 @@ def _is_left_to_kernel(name: str, link: os.stat_result, folder: int | None, *, i
 
 
 def _require_trusted(name: str, link: os.stat_result, folder: int | None) -> None:
-    """Raise ``OSError`` unless the link is root's or that of sudo's caller, or only root can change its folder."""
+    """Refuse a link for root, unless it is root's or that of sudo's caller, or only root can change its folder."""
     # In a user namespace, the machine's root has another ID. Whoever owns "/" can replace any file anyway.
     roots = {0, Path("/").stat().st_uid}
     is_own = link.st_uid in roots or str(link.st_uid) == os.environ.get("SUDO_UID")
-    holder = os.stat(".", dir_fd=folder)
-    is_protected = holder.st_uid in roots and not holder.st_mode & (stat.S_IWGRP | stat.S_IWOTH)
+    folder_status = os.stat(".", dir_fd=folder)
+    is_shared = folder_status.st_mode & (stat.S_IWGRP | stat.S_IWOTH)
+    is_protected = folder_status.st_uid in roots and not is_shared
     if not (is_own or is_protected or _is_unrestricted(link)):
         reason = f"{name} is another user's symbolic link, which root does not follow"
         raise OSError(errno.EPERM, reason, name)

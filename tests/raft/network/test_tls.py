@@ -264,7 +264,7 @@ def test_readable_key_is_logged(tmp_path: Path) -> None:
     files.key.chmod(0o644)
     with capture_logs() as logs:
         TlsReloader(files, NS1)
-    assert [each["hint"] for each in logs] == ["qdns config check says how to protect it"]
+    assert [line["hint"] for line in logs] == ["qdns config check says how to protect it"]
 
 
 def test_certificate_of_another_ca_is_refused_at_start(tmp_path: Path) -> None:

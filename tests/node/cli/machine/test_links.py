@@ -7,9 +7,13 @@ from typing import Any
 
 import pytest
 
+from node.cli.errors import ExitCode
 from node.cli.machine.atomic_files import open_new, replacing
+from tests.support.cli.results import Qdns, RunCommands
+from tests.support.repository import ROOT
 
 DATA = b"new content"
+DATA_FOLDER = ROOT / "tests/node/cli/data"
 STRANGER = 1234
 WRITERS = pytest.mark.parametrize("open_file", [replacing, open_new])
 REFUSAL = "another user's symbolic link"
@@ -56,6 +60,27 @@ def test_link_of_another_user_is_refused(open_file: Callable[[Path], Any], targe
     with pytest.raises(PermissionError, match=REFUSAL):
         write(open_file, path)
     assert {file.name: file.read_bytes() for file in Path("etc").iterdir()} == {"shadow": b"precious"}
+
+
+@pytest.mark.parametrize("command", ["backup create", "zone export example.org", "bugreport --out"])
+def test_command_refuses_the_link_of_another_user(
+    run_commands: RunCommands, command: str, backups: Path
+) -> None:
+    make_link(f"{backups}/link", "../etc")
+    (result,) = run_commands(f"{command} {backups}/link/new")
+    assert result.code == ExitCode.USAGE
+    assert REFUSAL in result.err
+    assert not (backups / "link/new").exists()
+
+
+def test_config_import_refuses_the_link_of_another_user(qdns: Qdns, backups: Path) -> None:
+    make_link(f"{backups}/link", "../etc")
+    result = qdns(
+        "config", "import", str(DATA_FOLDER / "rrdnsd.json"), "--credentials-file", f"{backups}/link/new"
+    )
+    assert result.code == ExitCode.USAGE
+    assert REFUSAL in result.err
+    assert not (backups / "link/new").exists()
 
 
 @pytest.mark.parametrize("mode", [0o775, 0o1777])

@@ -30,7 +30,7 @@ from node.state.model.command_types import AddRdatas, LeaseRequest, PutRRset, Ta
 from node.state.state import Accepted, State
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
-from node.zone.rrset import AAAA, MX, NS, SOA, TXT, A, RRset, make_rrset
+from node.zone.rrset import AAAA, ALIAS, MX, NS, SOA, TXT, A, RRset, make_rrset
 from tests.support.state.records import ZONE, record
 
 SETTINGS = ZoneSettings((from_text("ns1.example.org"),), from_text("host.example.org"))
@@ -376,3 +376,36 @@ def test_too_many_differences(monkeypatch: pytest.MonkeyPatch) -> None:
         make_plan(SEEDED, DesiredState((PutZone(ZONE, SETTINGS, records),)))
     with pytest.raises(TooManyDifferences):
         make_plan(SEEDED, DesiredState((PutZone(ZONE, SETTINGS, (record("a"),)),)), prune=True)
+
+
+NS1_ADDRESSES = (record("ns1"), record("ns1", AAAA, "2001:db8::53"))
+OTHER_SERVER = msgspec.structs.replace(SETTINGS, nameservers=(from_text("ns2.example.org"),))
+
+
+@pytest.mark.parametrize(
+    ("settings", "rrsets", "services", "kept"),
+    [
+        pytest.param(SETTINGS, (), (), NS1_ADDRESSES, id="not in the file"),
+        pytest.param(SETTINGS, (record("ns1", TXT, '"rack 7"'),), (), NS1_ADDRESSES, id="only a text"),
+        pytest.param(SETTINGS, (record("ns1", A, "192.0.2.77"),), (), (), id="another address"),
+        pytest.param(SETTINGS, (record("ns1", ALIAS, "mail.example.org."),), (), (), id="an ALIAS"),
+        pytest.param(SETTINGS, (), (service("ns1"),), (), id="a service"),
+        pytest.param(OTHER_SERVER, (), (), (), id="no longer a name server"),
+    ],
+)
+def test_addresses_of_a_name_server(
+    settings: ZoneSettings, rrsets: tuple[RRset, ...], services: tuple[Service, ...], kept: tuple[RRset, ...]
+) -> None:
+    state = apply_all(State(), Seed((Member("ns1"),), (PutZone(ZONE, SETTINGS, NS1_ADDRESSES),)))
+    desired = DesiredState((PutZone(ZONE, settings, (record("mail", A, "192.0.2.25"), *rrsets)),), services)
+    state = apply_all(state, BatchCommand(tuple(make_plan(state, desired).steps)))
+    zone = state.zones[ZONE]
+    assert tuple(rrset for rrset in NS1_ADDRESSES if zone.get(rrset.name, rrset.type) == rrset) == kept
+    assert not make_plan(state, desired).steps
+
+
+def test_name_server_keeps_its_alias() -> None:
+    alias = record("ns1", ALIAS, "mail.example.org.")
+    desired = PutZone(ZONE, SETTINGS, (record("mail", A, "192.0.2.25"),))
+    state = apply_all(State(), Seed((Member("ns1"),), (desired,)), ChangeZone(ZONE, (PutRRset(alias),)))
+    assert not make_plan(state, DesiredState((desired,))).steps

@@ -1,0 +1,53 @@
+"""A write warns if ``last_good`` gives the name of a dead primary to a server that has not passed its check."""
+
+import pytest
+
+from node.zone.name import from_text
+from tests.support.api.fake_cluster import Api
+from tests.support.state.hosts import pool
+
+DB = "db.example.org"
+PRIMARY = "192.0.2.1"
+REPLICA = "192.0.2.2"
+ADDED = "192.0.2.3"
+ENDPOINTS = f"/v1/services/{DB}/endpoints"
+
+
+def make_database(api: Api, *, when_down: str = "last_good", is_primary_up: bool = False) -> None:
+    api.cluster.do(pool(DB, PRIMARY, REPLICA, when_down=when_down))
+    api.cluster.vote(REPLICA, False, fqdn=from_text(DB))
+    api.cluster.vote(PRIMARY, True, fqdn=from_text(DB))
+    api.cluster.vote(PRIMARY, is_primary_up, fqdn=from_text(DB))
+
+
+def write(api: Api, method: str, path: str) -> str:
+    """Return the warnings of an accepted write."""
+    response = api.call(method, path, json={})
+    assert response.is_success, response.text
+    return response.headers.get("Qdns-Warning", "")
+
+
+@pytest.mark.parametrize("query", ["", "?dry_run=true"])
+@pytest.mark.parametrize(
+    ("method", "path", "successor"),
+    [("PUT", f"{PRIMARY}/drain", REPLICA), ("DELETE", PRIMARY, REPLICA), ("PUT", ADDED, ADDED)],
+)
+def test_dead_primary_loses_the_name(api: Api, method: str, path: str, successor: str, query: str) -> None:
+    make_database(api)
+    warnings = write(api, method, f"{ENDPOINTS}/{path}{query}")
+    assert f"last_good now publishes {successor} in place of {PRIMARY}" in warnings
+
+
+def test_dead_primary_keeps_the_name(api: Api) -> None:
+    make_database(api)
+    assert "last_good" not in write(api, "PUT", f"{ENDPOINTS}/{REPLICA}/drain")
+
+
+def test_replica_is_added_beside_a_working_primary(api: Api) -> None:
+    make_database(api, is_primary_up=True)
+    assert "last_good" not in write(api, "PUT", f"{ENDPOINTS}/{ADDED}")
+
+
+def test_other_answers_in_an_outage_get_no_such_warning(api: Api) -> None:
+    make_database(api, when_down="all")
+    assert "last_good" not in write(api, "PUT", f"{ENDPOINTS}/{ADDED}")

@@ -110,6 +110,49 @@ class Oracle:
             return self._is_down(target) if self._world.is_publisher(target) else not self._in_zone(name)
         return name in self._world.pools and (self._is_all_down(name) or self.is_down_for_ipv4(name))
 
+    def awaits_verdict(self, name: str) -> bool:
+        """Return whether the outage of a service lasts because it gives an undecided address, and no healthy one.
+
+        A loss of IPv4 lasts likewise, counting only IPv4 addresses.
+        """
+        pool = self._world.pools[name]
+        if not pool.was_all_down and not pool.was_down_for_ipv4:
+            return False
+        if pool.maintenance_until_ms:
+            return pool.is_reported_waiting
+        conditions = self.conditions(name)
+        values = {record.value for record in self._in_zone(name)}
+        # Without a check, the addresses that a deleted name has kept count as up.
+        given = {
+            value: conditions.get(value, Condition.HEALTHY)
+            for value in values.difference(pool.service.fallback_keys)
+        }
+        return (pool.was_all_down and _is_undecided(given)) or (
+            pool.was_down_for_ipv4 and _is_undecided(_without_ipv6(given))
+        )
+
+    def _is_awaited(self, host: str) -> bool:
+        """Return whether a host name leads to a service whose outage only waits for a first verdict."""
+        name = self._world.follow(host)
+        if name in self._world.aliases:
+            return self._is_awaited(self._world.aliases[name].target)
+        return name in self._world.pools and self.awaits_verdict(name) and not self._is_down(name)
+
+    def _find_awaited(self, pool: Pool, members: Mapping[str, list[str]]) -> list[str]:
+        """Return the members that only such services give, and on which this service has no verdict of its own."""
+        awaited = []
+        for key, endpoints in members.items():
+            usable = [
+                endpoint
+                for endpoint in self._with_keeper(pool, key, endpoints)
+                if self._is_usable(pool, endpoint)
+            ]
+            has_verdict = key in pool.targets and pool.targets[key].is_up is not None
+            is_forced = any(map(pool.is_forced_up, (key, *usable)))
+            if usable and all(map(self._is_awaited, usable)) and not has_verdict and not is_forced:
+                awaited.append(key)
+        return awaited
+
     def _is_down_endpoint(self, pool: Pool, key: str) -> bool:
         """Return whether an endpoint is down whatever its probes find."""
         is_still_down = (format_name(pool.service.fqdn), key) in self._world.still_down
@@ -118,7 +161,7 @@ class Oracle:
     def _is_all_down(self, name: str) -> bool:
         pool = self._world.pools[name]
         if pool.maintenance_until_ms:
-            return pool.is_reported_down
+            return pool.is_reported_down and not pool.is_reported_waiting
         given = {record.value for record in self._in_zone(name)}
         if not pool.is_checked and given.difference(self.conditions(name), pool.service.fallback_keys):
             return False  # a deleted name has kept its addresses, and without a check they count as up
@@ -182,9 +225,12 @@ class Oracle:
         ]
         members = {key: [] for key in (*pool.targets, *kept_down)} | self.members(name)
         conditions = {key: self._condition(pool, key, endpoints) for key, endpoints in members.items()}
+        awaited = [key for key in self._find_awaited(pool, members) if conditions[key] in GOOD]
+        conditions |= dict.fromkeys(awaited, Condition.UNDECIDED)
         given = {record.value for record in self._in_zone(name)}
         for part in _split(pool, conditions):
             new = [key for key in part if key in pool.targets and pool.targets[key].is_new]
+            new += self._find_needless(pool, [key for key in part if key in awaited], conditions)
             fallbacks = _in_family_of(pool, part, pool.service.fallback_keys)
             # A fallback that could answer displaces no new address that is in DNS already.
             has_fallback = not given.isdisjoint(fallbacks) or (fallbacks and given.isdisjoint(new))
@@ -193,6 +239,18 @@ class Oracle:
                     if conditions[key] in (Condition.UNDECIDED, Condition.DOWN):
                         conditions[key] = Condition.NEW
         return conditions
+
+    def _find_needless(self, pool: Pool, awaited: list[str], conditions: Mapping[str, Condition]) -> list[str]:
+        """Return the awaited members that count as new. If only IPv6 is healthy, a pool with IPv4 is used."""
+        healthy = [key for key, condition in conditions.items() if condition is Condition.HEALTHY]
+        if pool.service.separate_families or not healthy or any(map(self._serves_ipv4, healthy)):
+            return awaited
+        needed = {pool.hosts[key] for key in awaited if self._serves_ipv4(key)}
+        return [key for key in awaited if pool.hosts[key] not in needed]
+
+    def _serves_ipv4(self, key: str) -> bool:
+        addresses = [key] if is_address(key) else self.resolve(key)
+        return not addresses or any(":" not in address for address in addresses)
 
     def _with_keeper(self, pool: Pool, key: str, endpoints: list[str]) -> list[str]:
         """Add the host name that keeps an address: a replaced one, or one that it had when it was deleted."""
@@ -242,6 +300,10 @@ class Oracle:
         """Raise ``BrokenPromise`` for the first answer that is wrong."""
         world = self._world
         for name, pool in world.pools.items():
+            if self.awaits_verdict(name) and not pool.is_reported_down:
+                raise BrokenPromise(
+                    "outage ends without a verdict", f"{name} has {_show(self.conditions(name))}"
+                )
             self._check_service(name, pool, "a secondary", self._in_zone(name))
             for resolver in RESOLVERS:
                 self._check_service(name, pool, str(resolver), self._answers[resolver][name])
@@ -476,6 +538,14 @@ def _of_type(type_: str, conditions: Mapping[str, Condition]) -> dict[str, Condi
 
 def _good(conditions: Mapping[str, Condition]) -> list[str]:
     return [key for key, condition in conditions.items() if condition in GOOD]
+
+
+def _without_ipv6(conditions: Mapping[str, Condition]) -> dict[str, Condition]:
+    return {key: condition for key, condition in conditions.items() if ":" not in key}
+
+
+def _is_undecided(conditions: Mapping[str, Condition]) -> bool:
+    return Condition.UNDECIDED in conditions.values() and Condition.HEALTHY not in conditions.values()
 
 
 def _keeps_dead_addresses(pool: Pool) -> bool:

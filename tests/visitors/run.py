@@ -131,7 +131,8 @@ class Run:
                 is_new = not pool.is_created and not (inner and inner.is_checked and row.host in pool.proven)
                 target = targets[endpoint.key] = pool.targets.get(endpoint.key, Target("", is_new))
                 has_left_host = target.host not in ("", endpoint.key) and not row.host
-                is_inner_down = bool(row.host) and stored.hosts[row.host].is_down
+                host = stored.hosts.get(row.host)
+                is_inner_down = host is not None and host.is_down and not host.awaits_verdict
                 has_inner_recovered = target.is_inner_down and not is_inner_down
                 if (has_left_host or has_inner_recovered) and target.is_up is None and row.verdict == "down":
                     # It was down with an inner service, and keeps that verdict until its first probe.
@@ -148,7 +149,11 @@ class Run:
             pool.proven = (pool.proven | proven).intersection(pool.keys)
             pool.targets = targets
             pool.is_created = False
+            pool.was_all_down = pool.is_reported_down and not pool.is_in_ipv4_outage
+            pool.was_down_for_ipv4 = pool.has_lost_ipv4
+            pool.has_lost_ipv4 = stored.is_down and stored.has_lost_ipv4
             pool.is_reported_down = stored.is_down
+            pool.is_reported_waiting = stored.awaits_verdict
             pool.is_in_ipv4_outage = stored.is_only_ipv4_down
             pool.keepers = {key for key, host in stored.hosts.items() if host.addresses}
             pool.dead_hosts -= pool.keepers

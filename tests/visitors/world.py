@@ -86,6 +86,14 @@ class Pool:
     """Whether the status says that it is down. During maintenance, services that follow it go by that."""
     is_in_ipv4_outage: bool = False
     """Whether the status says that it is down for IPv4. Beside drained or new addresses, that depends on its past."""
+    is_reported_waiting: bool = False
+    """Whether the status says that its outage waits for a first verdict. This counts only during maintenance."""
+    was_all_down: bool = False
+    """Whether the status said before the last entry that it is down, and not only for IPv4."""
+    was_down_for_ipv4: bool = False
+    """Whether it was down before the last entry, and had lost IPv4."""
+    has_lost_ipv4: bool = False
+    """Whether it is down, and an IPv4 endpoint has failed. The State says so, because that one may be gone by now."""
 
     @property
     def is_checked(self) -> bool:

@@ -20,6 +20,7 @@ from tests.support.api.fake_cluster import SETTINGS, WWW, Api, FakeCluster
 from tests.support.api.pages import text
 from tests.support.api.status import decided, peers
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body
+from tests.support.state.hosts import pool, unchecked
 
 
 def printed(status: ClusterStatus, *, has_details: bool = False) -> str:
@@ -197,6 +198,34 @@ def test_a_server_behind_50_services_is_named_once(cluster: FakeCluster) -> None
         "endpoints: s02.example.org, s03.example.org, s04.example.org and 45 more"
     )
     assert text(Api(cluster).get("/").text).count(shared.text) == 1
+
+
+def add_server_during_an_outage(cluster: FakeCluster) -> None:
+    """Let the pool eu.example.org die and get a server that has no verdict yet."""
+    cluster.do(pool("eu.example.org", "192.0.2.1"))
+    cluster.vote("192.0.2.1", False, fqdn=from_text("eu.example.org"))
+    cluster.do(pool("eu.example.org", "192.0.2.1", "192.0.2.2"))
+
+
+def test_outage_that_waits_for_a_first_verdict(cluster: FakeCluster) -> None:
+    decided(cluster)
+    add_server_during_an_outage(cluster)
+    expected = "eu.example.org is still down: it publishes 192.0.2.2 unchecked, and waits for a first verdict"
+    problems = build_status(cluster.context(), peers(cluster)).problems
+    assert [problem.text for problem in problems if problem.code == "service_down"] == [expected]
+    page = text(Api(cluster).get("/services/eu.example.org").text)
+    assert expected in page
+    assert "Failing open" not in page
+
+
+def test_pool_that_waits_for_a_first_verdict_is_no_fail_open(cluster: FakeCluster) -> None:
+    decided(cluster)
+    add_server_during_an_outage(cluster)
+    cluster.do(unchecked("shop.example.org", "eu.example.org"))
+    problems = build_status(cluster.context(), peers(cluster)).problems
+    (problem,) = (problem for problem in problems if problem.subject == "shop.example.org")
+    assert "eu.example.org is published for want of a better endpoint" in problem.text
+    assert "waits for a first verdict" in problem.text
 
 
 def test_service_that_works_over_ipv6_is_down_for_ipv4(cluster: FakeCluster) -> None:

@@ -1,7 +1,7 @@
-"""Log entries whose effect is wrong, as docs/limitations.md says, but is that of the releases with format 3.
+"""Log entries whose effect is wrong in a released format.
 
-Nodes of two versions would disagree if one of them corrected it. So a correction needs a new format, and these tests
-then stay for the old one: see docs/development/formats.md.
+Nodes of two versions would disagree if one of them corrected it. So a correction needs a new format, and the old one
+keeps its effect: see docs/development/formats.md. docs/limitations.md lists what is not corrected yet.
 """
 
 import pytest
@@ -20,23 +20,27 @@ WWW = "www.example.org"
 FRA = "fra.example.org"
 
 
-@pytest.fixture(name="cluster")
-def _cluster() -> HostCluster:
+def make_cluster(format_: int) -> HostCluster:
     cluster = HostCluster()
-    cluster.state = replace(cluster.state, format=3)
+    cluster.state = replace(cluster.state, format=format_)
     return cluster
 
 
-def test_push_targets_learn_of_only_64_addresses_that_one_change_removes(cluster: HostCluster) -> None:
+@pytest.mark.parametrize(("format_", "remembered"), [(3, 64), (4, 99)])
+def test_push_targets_learn_of_the_addresses_that_one_change_removes(format_: int, remembered: int) -> None:
+    cluster = make_cluster(format_)
     addresses = [f"192.0.2.{number}" for number in range(1, 101)]
     cluster.do(TARGET.put(Target("bind", "rfc2136")))
     cluster.do(pool(WWW, *addresses))
     cluster.do(pool(WWW, addresses[0]))
-    assert len(owned_values(cluster.state.services[from_text(WWW)])) == 1 + 64
-    assert not cluster.state.deliveries.get("bind", Delivery()).removed_records
+    retired = set(owned_values(cluster.state.services[from_text(WWW)])) - {addresses[0]}
+    removed = cluster.state.deliveries.get("bind", Delivery()).removed_records
+    assert len(retired) + len(removed) == remembered
 
 
-def test_new_address_of_a_dead_host_name_ends_the_wait_for_a_heartbeat(cluster: HostCluster) -> None:
+@pytest.mark.parametrize(("format_", "answer"), [(3, "192.0.2.4"), (4, "192.0.2.1")])
+def test_new_address_of_a_dead_host_name_during_the_wait_for_a_heartbeat(format_: int, answer: str) -> None:
+    cluster = make_cluster(format_)
     heartbeats = Check("push", 0, lease_s=20)
     cluster.do(record(FRA, "A", "192.0.2.2"))
     cluster.do(pool(WWW, "192.0.2.1", FRA, check=heartbeats))
@@ -47,10 +51,14 @@ def test_new_address_of_a_dead_host_name_ends_the_wait_for_a_heartbeat(cluster: 
     assert cluster.answer(WWW) == "192.0.2.1"
 
     cluster.do(record(FRA, "A", "192.0.2.3"))
+    assert cluster.answer(WWW) == answer
+    cluster.vote(WWW, "192.0.2.4", up=True)
     assert cluster.answer(WWW) == "192.0.2.4"
 
 
-def test_pushed_service_that_moves_into_a_zone_ignores_the_records_at_its_name(cluster: HostCluster) -> None:
+@pytest.mark.parametrize("format_", [3, 4])
+def test_pushed_service_that_moves_into_a_zone_ignores_the_records_at_its_name(format_: int) -> None:
+    cluster = make_cluster(format_)
     name = "www.sub.example.org"
     in_our_zone = unchecked(name, "192.0.2.1")
     cluster.do(record("sub.example.org", "NS", "ns.example.net."))

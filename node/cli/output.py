@@ -47,8 +47,12 @@ class Column(Generic[RowT]):
     """Value for CSV instead of symbols or ages."""
     flexible: bool = False
     """Cut on a narrow terminal before other columns are dropped."""
+    width_min: int = FLEXIBLE_COLUMNS_MIN
+    """A flexible column is not cut to fewer characters than this, including the ellipsis."""
     footnote: Callable[[RowT], str | None] = lambda _row: None
     """The advice or warning in a cell, if it has any. It follows the table if the cell is cut or dropped."""
+    announced_as: str = ""
+    """If set, a line below the table calls the column by this name when it is dropped."""
 
     def text(self, row: Any) -> object:
         """Return the content of a cell."""
@@ -94,18 +98,23 @@ def table_lines(
     widths = _fitted(widths, columns, terminal.width)
     head = [terminal.head(_line(titles, widths, columns, Terminal()))] if headers else []
     body = [_line(cells, widths, columns, terminal) for cells in texts]
-    footnotes = list(_iter_footnote_lines(rows, columns, widths, terminal))
-    return [*head, *body, "", *footnotes] if footnotes else head + body
+    # Several cells of a row may have the same footnote, such as the reason for which all nodes vote down.
+    footnotes = dict.fromkeys(_iter_footnotes(rows, columns, widths))
+    below = chain.from_iterable(map(terminal.lines, footnotes))
+    return [*head, *body, "", *below] if footnotes else head + body
 
 
-def _iter_footnote_lines(
-    rows: Sequence[T], columns: Sequence[Column[T]], widths: Sequence[int], terminal: Terminal
-) -> Iterator[str]:
-    """Yield the footnotes of the cells that do not fit, each after the first cell of its row."""
+def _iter_footnotes(rows: Sequence[T], columns: Sequence[Column[T]], widths: Sequence[int]) -> Iterator[str]:
+    """Yield the footnotes of the cells that do not fit, each after the first cell of its row.
+
+    The last one announces the dropped columns that ask for it.
+    """
     for row, (column, width) in product(rows, zip(columns, chain(widths, repeat(0)), strict=False)):
         footnote = column.footnote(row)
         if footnote and columns_of(printable(str(column.text(row)))) > width:
-            yield from terminal.lines(f"{columns[0].text(row)}: {footnote}")
+            yield f"{columns[0].text(row)}: {footnote}".lstrip()
+    if dropped := [column.announced_as for column in columns[len(widths) :] if column.announced_as]:
+        yield f"no room for {', '.join(dropped)}; widen the terminal, or pipe the output through cat"
 
 
 def _fitted(widths: list[int], columns: Sequence[Column[Any]], limit: int | None) -> list[int]:
@@ -113,7 +122,7 @@ def _fitted(widths: list[int], columns: Sequence[Column[Any]], limit: int | None
     if limit is None:
         return widths
     narrowest = [
-        min(width, FLEXIBLE_COLUMNS_MIN) if column.flexible else width
+        min(width, column.width_min) if column.flexible else width
         for width, column in zip(widths, columns, strict=True)
     ]
     while len(narrowest) > 1 and _total(narrowest) > limit:

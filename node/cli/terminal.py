@@ -8,6 +8,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TextIO
 
+from node.util.shell import QUOTED_WORD
+
 _ASCII = str.maketrans(
     {"●": "+", "✕": "x", "◐": "?", "◌": "-", "⚑": "!", "▲": "+", "▼": "x", "·": ".", "…": "~"}
 )
@@ -17,6 +19,16 @@ _MARKED = re.compile(r"(?:(?<=\s)|^)([●▲✕▼◐⚑◌!])( [^●▲✕▼�
 _BOLD = "1"
 _COMMAND = re.compile(r"[#\s]*(?:-> |\w+: )?qdns (?!.*  )")
 """A line that has only a command, perhaps after a label. Two spaces would start a remark behind it."""
+_CHOWN_ADVICE = re.compile(
+    r"(?<=must own it first, so run:)"
+    rf" (?P<chown>chown -h {QUOTED_WORD})(?P<path> {QUOTED_WORD})(?P<chmod> && chmod 600)(?P=path)"
+    r"(?P<remark> \(also on [\w., -]+\))?$"
+)
+"""The command of ``advise_privacy`` at the end of a text; the status may add other nodes that have the problem.
+
+The pattern is strict because texts also contain names without quotes. If a file is named
+``a chown -h `reboot` b``, no part of that may be offered as a command.
+"""
 _WORD = re.compile(r"\s*\S+")
 _SHELL_WORD = re.compile(r"""\s*(?:'[^']*'|"[^"]*"|\S)+""")
 _MARGIN = re.compile(r"#?\s*")
@@ -50,29 +62,47 @@ class Terminal:
         """Return a line of text as printable lines that fit the width.
 
         Text stays usable when it is copied: a command continues with a backslash, and a word that is longer than a
-        line, such as a key, stays whole.
+        line, such as a key, stays whole. The command ``chown … && chmod …`` at the end of a text gets its own lines.
         """
         text = printable(self.symbols(text))
         if self.width is None or columns_of(text) <= self.width:
             return [text]
-        margin = _MARGIN.match(text)
-        assert margin is not None
+        start = _MARGIN.match(text)
+        assert start is not None
+        margin = start[0]
         if _COMMAND.match(text):
-            words = _SHELL_WORD.findall(text)
-            ending = " \\"
-            indent = " " * (margin.end() + 2)
-        else:
-            words = _WORD.findall(text)
-            ending = ""
-            indent = margin[0] + "  "
-        lines = words[:1]
-        for word in words[1:]:
-            if columns_of(lines[-1] + word + ending) <= self.width:
-                lines[-1] += word
-            else:
-                lines[-1] += ending
-                lines.append(indent + word.lstrip())
+            return _wrap_command(_SHELL_WORD.findall(text), margin, self.width)
+        advice = _CHOWN_ADVICE.search(text)
+        if advice is None:
+            return _wrap_text(text, margin, self.width)
+        # The command does not get the "#" of the margin, which would make it a comment.
+        indent = " " * (len(margin) + 4)
+        words = [indent + advice["chown"], advice["path"], advice["chmod"], advice["path"]]
+        lines = _wrap_text(text[: advice.start()], margin, self.width)
+        lines += _wrap_command(words, indent, self.width)
+        if advice["remark"]:
+            lines += _wrap_text(f"{margin} {advice['remark']}", margin, self.width)
         return lines
+
+
+def _wrap_text(text: str, margin: str, width: int) -> list[str]:
+    return _fill_lines(_WORD.findall(text), width, indent=margin + "  ", ending="")
+
+
+def _wrap_command(words: list[str], margin: str, width: int) -> list[str]:
+    return _fill_lines(words, width, indent=" " * (len(margin) + 2), ending=" \\")
+
+
+def _fill_lines(words: list[str], width: int, *, indent: str, ending: str) -> list[str]:
+    """Join words, each with its leading spaces, into lines. A break has ``ending`` before it and ``indent`` after."""
+    lines = words[:1]
+    for word in words[1:]:
+        if columns_of(lines[-1] + word + ending) <= width:
+            lines[-1] += word
+        else:
+            lines[-1] += ending
+            lines.append(indent + word.lstrip())
+    return lines
 
 
 def detect(stream: TextIO, environ: Mapping[str, str], *, no_color: bool = False) -> Terminal:

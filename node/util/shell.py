@@ -6,6 +6,8 @@ from pathlib import PurePath
 
 _PLAIN = re.compile(r"(?!=)[\w@%+=:,./-]+")
 """Words that mean nothing to a shell. zsh replaces ``=ls`` with the path of that program."""
+QUOTED_WORD = rf"""(?:{_PLAIN.pattern}|(?:'[^']*'|"'")+)"""
+"""A regular expression for a result of ``quote_word``. A shell expands nothing in a text that matches it."""
 _OPTIONS = frozenset({"-o", "--node", "--raft", "--scope", "--stale", "--watch"})
 """The options that problems advise."""
 _COMMANDS_WITH_OPTIONS = (

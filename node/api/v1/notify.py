@@ -99,6 +99,15 @@ async def send_test(context: ApiContext, name: str) -> ReceiverTest:
     except NotificationError as error:
         raise Problem("unreachable", f"{name} rejected the test notification: {error}") from None
     if reply is None:
-        raise Problem("not_found", f"there is no receiver {name}", RECEIVER.list_command)
+        raise _explain_missing_receiver(context, name)
     filters = {receiver.name: receiver.subscription.describe() for receiver in context.receivers()}
     return ReceiverTest(name, context.node, reply, filters.get(name, ""))
+
+
+def _explain_missing_receiver(context: ApiContext, name: str) -> Problem:
+    """Return why the notifier lacks a receiver. It also lacks those whose secrets this node cannot use."""
+    reason = context.notifier.settings.unreadable.get(name) or context.unreadable().get(("receiver", name))
+    if reason:
+        hint = "correct the secret and reload this node, or send the test from another node"
+        return Problem("unreachable", f"{context.node} cannot use the receiver {name}: {reason}", hint)
+    return Problem("not_found", f"there is no receiver {name}", RECEIVER.list_command)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.notify.settings import ReceiverStatus, Subscription
+from node.notify.settings import NotifierSettings, ReceiverStatus, Subscription
 from node.state.notification import NotificationError
 from node.state.state import ReceiverProgress
 from tests.support.api.fake_cluster import Api, FakeCluster
@@ -64,6 +64,21 @@ def test_notification(cluster: FakeCluster) -> None:
     missing = api.call("POST", "/v1/notify/nobody/test")
     assert missing.status_code == 404
     assert missing.json()["hint"] == "qdns notify list"
+
+
+def test_notification_names_the_unreadable_secret_of_a_receiver_in_the_file(cluster: FakeCluster) -> None:
+    settings = NotifierSettings("test", unreadable={"ops": "the secret file:/hook is empty"})
+    reply = Api(cluster, notifier__settings=settings).call("POST", "/v1/notify/ops/test")
+    assert reply.status_code == 502
+    assert reply.json()["detail"] == "ns1 cannot use the receiver ops: the secret file:/hook is empty"
+
+
+def test_notification_names_the_unreadable_secret_of_a_receiver_in_the_cluster(cluster: FakeCluster) -> None:
+    api = Api(cluster, tables__unreadable={("receiver", "ops"): "no secret", ("tsig", "key"): "no secret"})
+    assert (
+        api.call("POST", "/v1/notify/ops/test").json()["detail"] == "ns1 cannot use the receiver ops: no secret"
+    )
+    assert api.call("POST", "/v1/notify/key/test").json()["detail"] == "there is no receiver key"
 
 
 def test_dashboard_lists_the_filters(cluster: FakeCluster) -> None:

@@ -81,3 +81,8 @@ def test_receiver_without_secret_is_omitted() -> None:
         '[[notify]]\nname = "page"\ntype = "script"\nargv = ["x"]\n'
     )
     assert list(notifier_settings(accepted(text), {}).receivers) == ["page"]
+
+
+def test_reason_for_omitting_a_receiver_is_kept() -> None:
+    settings = notifier_settings(accepted(notify('type = "webhook"', 'url = "env:NOT_SET"')), {})
+    assert settings.unreadable == {"ops": "the environment variable NOT_SET is not set (secret env:NOT_SET)"}

@@ -21,3 +21,11 @@ def test_create_move_and_delete(run_commands: RunCommands) -> None:
     assert "shop.*=shops" in shown.out
     assert "--force" in refused_deletion.err
     assert checked.out == "one.invalid  ok\n"
+
+
+def test_nsd_waits_only_briefly_for_a_silent_primary(run_commands: RunCommands) -> None:
+    _, config = run_commands(
+        "catalog create one.invalid", "catalog config one.invalid --software nsd --primary 192.0.2.1"
+    )
+    server_section = config.out.partition("pattern:")[0]
+    assert "    tcp-timeout: 10\n" in server_section

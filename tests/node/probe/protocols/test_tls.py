@@ -88,7 +88,7 @@ def test_expired_certificate_is_down(authority):
     certificate = authority.issue_cert("www.example.test", not_before=past - timedelta(days=9), not_after=past)
     result = probe(authority, certificate)
     assert result.up is False
-    assert result.evidence == "certificate expired 2020-01-02"
+    assert result.evidence == "the server's certificate expired 2020-01-02"
 
 
 def test_not_yet_valid_certificate_is_down(authority):
@@ -222,7 +222,7 @@ def test_tls_check_verifies_name(authority):
 @pytest.mark.parametrize(("expires_in", "days", "warns"), [(10, 14, True), (20, 14, False), (10, 0, False)])
 def test_expiry_warning(authority, expires_in, days, warns):
     day = datetime.now(UTC) + timedelta(days=expires_in, minutes=5)
-    warning = f"the certificate expires on {day:%Y-%m-%d}" if warns else ""
+    warning = f"the server's certificate expires on {day:%Y-%m-%d}" if warns else ""
     handshake = probe_handshake(authority, expiring_in(authority, expires_in), warn_expiry_days=days)
     https = probe(authority, expiring_in(authority, expires_in), warn_expiry_days=days)
     assert handshake.up is True

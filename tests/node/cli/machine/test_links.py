@@ -7,9 +7,10 @@ from typing import Any
 
 import pytest
 
-from node.cli.errors import ExitCode
-from node.cli.machine.atomic_files import open_new, replacing
-from tests.support.cli.results import Qdns, RunCommands
+from node.cli.errors import ExitCode, Failure
+from node.cli.machine.atomic_files import NewFile, open_new, replacing, write_new_output
+from tests.node.cli.fake import Serve
+from tests.support.cli.results import Qdns, Result, RunCommands
 from tests.support.repository import ROOT
 
 DATA = b"new content"
@@ -81,6 +82,41 @@ def test_config_import_refuses_the_link_of_another_user(qdns: Qdns, backups: Pat
     assert result.code == ExitCode.USAGE
     assert REFUSAL in result.err
     assert not (backups / "link/new").exists()
+
+
+@pytest.fixture(name="export_keys")
+def _export_keys(qdns: Qdns, serve: Serve) -> Callable[[str], Result]:
+    key = {"name": "Kexample", "tag": 1, "public_key": "public", "private_key": "private"}
+    serve({"GET /v1/zones/example.org/dnssec/keys": {"zone": "example.org", "keys": [key]}})
+    return lambda folder: qdns("dnssec", "export", "example.org", "--out", folder)
+
+
+@pytest.mark.parametrize("folder", ["link", "link/new/keys"])
+def test_key_export_refuses_the_link_of_another_user(
+    export_keys: Callable[[str], Result], backups: Path, folder: str
+) -> None:
+    make_link(f"{backups}/link", "../etc")
+    result = export_keys(f"{backups}/{folder}")
+    assert result.code == ExitCode.USAGE
+    assert REFUSAL in result.err
+    assert list((backups / "link").iterdir()) == [backups / "link/shadow"]
+
+
+def test_key_export_creates_folders_behind_a_link_of_root(
+    export_keys: Callable[[str], Result], backups: Path
+) -> None:
+    make_link(f"{backups}/link", "../etc", owner=0)
+    assert export_keys(f"{backups}/link/new/secrets").code == 0
+    assert (backups / "link/new/secrets/Kexample.private").read_text() == "private"
+    assert (backups / "link/new/secrets").stat().st_mode & 0o777 == 0o700
+
+
+@pytest.mark.usefixtures("backups")
+def test_refusal_removes_the_output_that_was_already_written() -> None:
+    make_link("backups/link", "../etc")
+    with pytest.raises(Failure, match=REFUSAL):
+        write_new_output({Path("backups/first"): NewFile(DATA), Path("backups/link/second"): NewFile(DATA)})
+    assert list(Path("backups").iterdir()) == [Path("backups/link")]
 
 
 @pytest.mark.parametrize("mode", [0o775, 0o1777])

@@ -10,7 +10,15 @@ from typing import TYPE_CHECKING
 
 from node.certificates.files import BadCertificate, CertificateFiles, read_certificates
 from node.cli.errors import ExitCode, Failure, usage
-from node.cli.machine.atomic_files import PRIVATE, NewFile, as_folder_owner, keep_copy, replace, write_new
+from node.cli.machine.atomic_files import (
+    PRIVATE,
+    NewFile,
+    as_folder_owner,
+    check_links,
+    keep_copy,
+    replace,
+    write_new,
+)
 from node.util.addresses import certified_hosts
 
 if TYPE_CHECKING:
@@ -241,6 +249,8 @@ class CaDirectory:
             _replace(self.new_ca_key, NewFile(new.key, PRIVATE), base)
             _replace(self.ca, NewFile(new.certificate + trusted), base)
             return
+        # The key is written last. A refusal only then would leave a CA in ``ca`` whose key nobody has.
+        check_links(self.ca_key)
         serial = f"{_certificate_of(old).serial_number:x}"[:16]
         keep_copy(self.ca_key, self.ca_key.parent / "old" / f"ca-{serial}.key")
         # The certificates go first: after a failure between the two, the old key still matches one of them.

@@ -84,6 +84,22 @@ def test_config_import_refuses_the_link_of_another_user(qdns: Qdns, backups: Pat
     assert not (backups / "link/new").exists()
 
 
+def test_new_ca_refuses_the_link_of_another_user_before_any_change(qdns: Qdns, backups: Path) -> None:
+    nodes = ["--node=ns1=192.0.2.1", "--node=ns2=192.0.2.2", "--node=ns3=192.0.2.3"]
+    assert qdns("init", *nodes, "--out", f"{backups}/own").code == 0
+    (backups / "own/offline").rename(backups / "stick")
+    make_link(f"{backups}/own/offline", "../stick")
+    os.chown(backups / "own", STRANGER, STRANGER)
+    before = read_files(backups)
+    result = qdns("cert", "new-ca", "--directory", f"{backups}/own")
+    assert REFUSAL in result.err
+    assert read_files(backups) == before
+
+
+def read_files(folder: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+
 @pytest.fixture(name="export_keys")
 def _export_keys(qdns: Qdns, serve: Serve) -> Callable[[str], Result]:
     key = {"name": "Kexample", "tag": 1, "public_key": "public", "private_key": "private"}

@@ -175,13 +175,13 @@ class Oracle:
     def _has_dead_new_address(self, name: str) -> bool:
         targets = self._world.pools[name].targets
         new = [key for key, condition in self.conditions(name).items() if condition is Condition.NEW]
-        return any(targets[key].is_up is False for key in new)
+        return any(targets[key].is_up is False for key in new if key in targets)
 
     def is_down_for_ipv4(self, name: str) -> bool:
         """Return whether a service has or had a dead IPv4 address, and no good one in DNS apart from its fallback."""
         pool = self._world.pools[name]
         conditions = self.conditions(name)
-        has_failed = pool.is_in_ipv4_outage or Condition.DOWN in _of_type("A", conditions).values()
+        has_failed = pool.has_lost_ipv4 or Condition.DOWN in _of_type("A", conditions).values()
         if pool.maintenance_until_ms or not has_failed:
             return False
         values = {record.value for record in self._in_zone(name)}.difference(pool.service.fallback_keys)

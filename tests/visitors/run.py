@@ -217,8 +217,18 @@ class Run:
         # The verdicts change first, and then the addresses that follow from them, although one entry does both.
         for target, vote in changes:
             target.is_up, target.is_new = vote.up, target.is_new and not vote.up
+        recovered = {
+            format_name(vote.fqdn)
+            for _, vote in changes
+            if vote.up and vote.address in self.state.services[vote.fqdn].published
+        }
         for node in _MAJORITY:
             self._commit(CastVotes(node, tuple(vote for _, vote in changes)))
+        # Such a vote ends an outage, even if an inner service replaces that address in the same entry.
+        for pool in (world.pools[name] for name in recovered):
+            if not pool.is_reported_down:
+                pool.was_all_down = False
+                pool.was_down_for_ipv4 = False
         self._observer.check()
         self._observer.check_frozen(frozen)
 

@@ -189,6 +189,13 @@ MUTATIONS = {
     "inner service without ipv4": Mutation(
         selection.Selection, "is_down", property(lambda chosen: chosen.is_all_down), "is down", 0
     ),
+    # An outage ends only with a verdict.
+    "outage waits for a verdict": Mutation(
+        health_evaluation, "_find_awaited", lambda *_: (), "outage ends without a verdict", 1
+    ),
+    "pool that waits for a verdict": Mutation(
+        endpoints, "_with_awaited_pools", lambda _, _stored, facts: facts, "gives", 7
+    ),
     # Maintenance freezes verdicts and nothing else, hides nothing, and ends.
     "frozen verdicts": Mutation(health_evaluation, "_freeze_verdicts", lambda *_: {}, "check acts", 4),
     "drain during maintenance": Mutation(

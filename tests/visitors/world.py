@@ -85,7 +85,7 @@ class Pool:
     is_reported_down: bool = False
     """Whether the status says that it is down. During maintenance, services that follow it go by that."""
     is_in_ipv4_outage: bool = False
-    """Whether the status says that it is down for IPv4. Beside drained or new addresses, that depends on its past."""
+    """Whether the status says that it is down only for IPv4."""
     is_reported_waiting: bool = False
     """Whether the status says that its outage waits for a first verdict. This counts only during maintenance."""
     was_all_down: bool = False
@@ -93,7 +93,7 @@ class Pool:
     was_down_for_ipv4: bool = False
     """Whether it was down before the last entry, and had lost IPv4."""
     has_lost_ipv4: bool = False
-    """Whether it is down, and an IPv4 endpoint has failed. The State says so, because that one may be gone by now."""
+    """Whether it is down, and has lost IPv4. Beside drained or new addresses, that depends on its past."""
 
     @property
     def is_checked(self) -> bool:

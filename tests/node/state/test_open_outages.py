@@ -178,6 +178,14 @@ def test_loss_of_ipv4_lasts_until_an_ipv4_endpoint_is_up() -> None:
     assert "service.up" in cluster.alerts()
 
 
+def test_host_name_that_shares_an_ipv6_address_does_not_end_a_loss_of_ipv4() -> None:
+    cluster = Outage(DEAD, STANDBY_IPV6, separate_families=True)
+    cluster.vote(EU, STANDBY_IPV6, up=True)
+    cluster.do(record(HOST, "AAAA", STANDBY_IPV6))
+    cluster.define(NEW, STANDBY_IPV6, HOST)
+    assert cluster.service().awaited == (NEW,)
+
+
 def test_wait_does_not_widen_a_loss_of_ipv4() -> None:
     cluster = Outage(DEAD)
     cluster.do(pool(WWW, DEAD, NEW_IPV6))

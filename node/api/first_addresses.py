@@ -20,18 +20,15 @@ from node.probe.hosts.host_lookups import NO_PERMITTED_ADDRESS, HostLookup, Host
 from node.state.apply.aliases import LIMITED_ALIASES_MAX, iter_written_aliases, read_alias
 from node.state.host_targets import find_target, names_to_look_up
 from node.state.model.command import BatchCommand, Command, PutEndpoint, PutService, RecordsCommand
-from node.state.model.token_scopes import whole_zones, zones_of
+from node.state.model.token_scopes import whole_zones
 from node.state.state import State, find_publisher, published_addresses
-from node.state.texts.events import event_text
-from node.state.texts.sentences import describe_event
-from node.zone.name import Name, format_name, from_text, iter_ancestors, to_text
+from node.zone.name import Name, format_name, from_text, iter_ancestors
 from node.zone.rrset import AAAA, CNAME, A
 
 TIMEOUT_S = 1.8
 """Seconds for one name."""
 DEADLINE_S = 2.0
 """Seconds for all names of a command. They are part of the time that a write waits for its commit."""
-_WARNING_EVENTS = ("endpoint.unresolved", "service.down", "service.fail_open_started")
 
 
 class _NewNames(NamedTuple):
@@ -97,32 +94,6 @@ async def add_first_addresses(
         ttls = tuple((name, result.ttl) for name, result in results.items() if result.ttl is not None)
         steps[position] = replace(steps[position], first_addresses=addresses, first_ttls=ttls)
     return replace(command, steps=tuple(steps)) if isinstance(command, BatchCommand) else steps[0], missing
-
-
-def effect_warnings(state: State, identity: Identity, index: int) -> list[str]:
-    """Return warnings about what the write at ``index`` did to services and ALIAS records, also through host names.
-
-    Writes of records are never refused for that. A client that is limited to zones must not learn who else points at
-    its names, so it hears only of services that it may read.
-    """
-    warnings = []
-    for number in reversed(range(state.events_next)):
-        event = state.events.get(number)
-        if event is None or event.index < index:
-            break
-        if event.index != index or event.kind not in _WARNING_EVENTS:
-            continue
-        readable = zones_of(identity.scopes, "read")
-        if readable is not None and event.zone not in map(to_text, readable):
-            continue
-        service = event.data["service"].removesuffix(".")
-        if event.kind == "service.down":
-            warnings.append(f"{describe_event(event)} now")
-        elif event.kind == "service.fail_open_started":
-            warnings.append(f"{service} fails open now, and publishes endpoints that are down")
-        elif whole_zones(identity.scopes) is None:
-            warnings.append(f"{service} points to {event.data['endpoint']}: {event_text(event)}")
-    return warnings[::-1]
 
 
 def _require_few_aliases(state: State, steps: list[Command]) -> None:

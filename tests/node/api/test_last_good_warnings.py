@@ -2,11 +2,14 @@
 
 import pytest
 
+from node.state.changes.plan import DesiredState
 from node.zone.name import from_text
 from tests.support.api.fake_cluster import Api
-from tests.support.state.hosts import pool
+from tests.support.api.plans import post
+from tests.support.state.hosts import pool, record
 
 DB = "db.example.org"
+HOST = "replica.example.org"
 PRIMARY = "192.0.2.1"
 REPLICA = "192.0.2.2"
 ADDED = "192.0.2.3"
@@ -36,6 +39,20 @@ def test_dead_primary_loses_the_name(api: Api, method: str, path: str, successor
     make_database(api)
     warnings = write(api, method, f"{ENDPOINTS}/{path}{query}")
     assert f"last_good now publishes {successor} in place of {PRIMARY}" in warnings
+
+
+def test_plan_warns(api: Api) -> None:
+    make_database(api)
+    desired = DesiredState(services=(pool(DB, PRIMARY, REPLICA, ADDED, when_down="last_good").service,))
+    assert f"publishes {ADDED} in place of {PRIMARY}" in post(api, "/v1/plan", desired).headers["Qdns-Warning"]
+
+
+def test_new_address_of_a_host_name_gets_the_name(api: Api) -> None:
+    make_database(api)
+    api.cluster.do(record(HOST, "A", REPLICA))
+    api.cluster.do(pool(DB, PRIMARY, HOST, when_down="last_good"))
+    response = api.put(f"/v1/zones/example.org/rrsets/{HOST}/A", json={"ttl": 60, "rdatas": [REPLICA, ADDED]})
+    assert f"publishes {ADDED} in place of {PRIMARY}" in response.headers["Qdns-Warning"]
 
 
 def test_dead_primary_keeps_the_name(api: Api) -> None:

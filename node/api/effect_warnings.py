@@ -1,0 +1,71 @@
+"""Warnings about what a write has done to services, read from its events. It need not have named these services."""
+
+from collections.abc import Collection, Iterator
+
+from node.api.http.http_types import Identity
+from node.state.endpoints import counted_states, dead_published, unhealthy_keys
+from node.state.event_values import format_some
+from node.state.model.token_scopes import whole_zones, zones_of
+from node.state.state import Event, State
+from node.state.texts.events import event_text
+from node.state.texts.sentences import describe_event
+from node.util.cancellation import until_cancelled
+from node.zone.name import format_name, from_text, to_text
+
+_WARNING_EVENTS = ("endpoint.unresolved", "service.down", "service.fail_open_started")
+
+
+def find_effects(state: State, identity: Identity, index: int, kinds: Collection[str]) -> list[Event]:
+    """Return the events of these kinds that the write at ``index`` has caused, in their order.
+
+    A client that is limited to zones must not learn who else points at its names, so it hears only of services that it
+    may read.
+    """
+    events = []
+    for number in reversed(range(state.events_next)):
+        event = state.events.get(number)
+        if event is None or event.index < index:
+            break
+        if event.index != index or event.kind not in kinds:
+            continue
+        readable = zones_of(identity.scopes, "read")
+        if readable is None or event.zone in map(to_text, readable):
+            events.append(event)
+    return events[::-1]
+
+
+def effect_warnings(state: State, identity: Identity, index: int) -> list[str]:
+    """Return warnings about what the write at ``index`` did to services and ALIAS records, also through host names.
+
+    Writes of records are never refused for that.
+    """
+    warnings = []
+    for event in find_effects(state, identity, index, _WARNING_EVENTS):
+        service = event.data["service"].removesuffix(".")
+        if event.kind == "service.down":
+            warnings.append(f"{describe_event(event)} now")
+        elif event.kind == "service.fail_open_started":
+            warnings.append(f"{service} fails open now, and publishes endpoints that are down")
+        elif whole_zones(identity.scopes) is None:
+            warnings.append(f"{service} points to {event.data['endpoint']}: {event_text(event)}")
+    return warnings
+
+
+def iter_last_good_warnings(before: State, after: State, identity: Identity, index: int) -> Iterator[str]:
+    """Warn if, by the write at ``index``, ``last_good`` publishes a down or new endpoint in place of a dead one.
+
+    For example, the dead primary of a database is drained for the repair, and its replicas get the name.
+    """
+    events = find_effects(after, identity, index, ("service.records_changed",))
+    for fqdn in until_cancelled(dict.fromkeys(from_text(event.subject) for event in events)):
+        old = before.services.get(fqdn)
+        new = after.services.get(fqdn)
+        if old is None or new is None or new.service.when_down != "last_good":
+            continue
+        displaced = [key for key in dead_published(old) if key not in new.published]
+        added = unhealthy_keys(new).intersection(new.published, counted_states(new)).difference(old.published)
+        if displaced and added:
+            yield (
+                f"{format_name(fqdn)}: last_good now publishes {format_some(sorted(added))} in place of "
+                f"{format_some(displaced)}, without a passed check; in a database, that may be a replica"
+            )

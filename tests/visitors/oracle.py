@@ -147,7 +147,7 @@ class Oracle:
                 for endpoint in self._with_keeper(pool, key, endpoints)
                 if self._is_usable(pool, endpoint)
             ]
-            has_verdict = key in pool.targets and pool.targets[key].is_up is not None
+            has_verdict = is_address(key) and key in pool.targets and pool.targets[key].is_up is not None
             is_forced = any(map(pool.is_forced_up, (key, *usable)))
             if usable and all(map(self._is_awaited, usable)) and not has_verdict and not is_forced:
                 awaited.append(key)
@@ -225,7 +225,8 @@ class Oracle:
         ]
         members = {key: [] for key in (*pool.targets, *kept_down)} | self.members(name)
         conditions = {key: self._condition(pool, key, endpoints) for key, endpoints in members.items()}
-        awaited = [key for key in self._find_awaited(pool, members) if conditions[key] in GOOD]
+        awaited = [key for key in self._find_awaited(pool, members) if conditions[key] is not Condition.DRAINED]
+        awaited = [key for key in awaited if conditions[key] is not Condition.EMPTY]
         conditions |= dict.fromkeys(awaited, Condition.UNDECIDED)
         given = {record.value for record in self._in_zone(name)}
         for part in _split(pool, conditions):

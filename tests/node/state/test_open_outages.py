@@ -309,6 +309,27 @@ def test_own_verdict_of_the_outer_service_decides(is_up: bool, answer: str) -> N
     assert "regardless of the nodes' votes" not in cluster.explanation(WWW)
 
 
+@pytest.mark.parametrize("fields", [{"answer": "cname"}, {"check": Check("push", 0, lease_s=20)}], ids=str)
+def test_older_votes_on_the_name_of_a_pool_do_not_decide(fields: dict[str, Any]) -> None:
+    cluster = Outage(DEAD)
+    cluster.do(record(HOST, "A", STANDBY))
+    cluster.do(pool(WWW, EU, HOST, mode="active-standby", **fields))
+    cluster.set_verdicts(WWW, EU, HOST, up=True)
+    cluster.define(NEW)
+    assert EU not in cluster.service(WWW).published
+    cluster.vote(EU, NEW, up=True)
+    assert EU in cluster.service(WWW).published
+
+
+def test_address_that_a_dead_pool_has_too_is_used() -> None:
+    cluster = Outage(DEAD)
+    cluster.do(pool(US, NEW))
+    cluster.vote(US, NEW, up=False)
+    cluster.do(unchecked(WWW, US, EU, when_down="nodata"))
+    cluster.define(NEW)
+    assert cluster.answer(WWW) == NEW
+
+
 def test_ipv6_newcomer_does_not_excuse_the_dead_ipv4_address_of_a_pool() -> None:
     cluster = Outage(DEAD, DEAD_IPV6)
     cluster.do(pool(US, STANDBY, STANDBY_IPV6))

@@ -8,6 +8,7 @@ import httpx
 import pytest
 
 from node.api import first_addresses
+from node.api.effect_warnings import effect_warnings
 from node.api.http.http_types import Identity
 from node.probe.hosts.resolver import AddressAnswer
 from node.state.apply.tokens import TOKEN
@@ -232,6 +233,6 @@ def test_write_is_not_blamed_for_the_outage_of_a_later_one(cluster: FakeCluster)
     cluster.vote("192.0.2.1", False, "ns2", fqdn=APP)
     admin = Identity("admin", ("admin",))
     assert "app.example.org has no healthy endpoint" in " ".join(
-        first_addresses.effect_warnings(cluster.state, admin, index + 1)
+        effect_warnings(cluster.state, admin, index + 1)
     )
-    assert first_addresses.effect_warnings(cluster.state, admin, index) == []
+    assert effect_warnings(cluster.state, admin, index) == []

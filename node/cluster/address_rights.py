@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from itertools import product
 
 from node.state.model.token_scopes import Scope, is_limited, iter_valid
-from node.state.state import State, find_publisher
+from node.state.state import State, find_apex, find_publisher
 from node.zone.grant import Grant, grant_from_text
 from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import AAAA, ALIAS, CNAME, DNAME, NS, A
@@ -56,11 +56,6 @@ class AddressRights:
         publisher = find_publisher(state, name)
         zones = {None, find_apex(state, name), publisher and publisher.zone}
         return self._rights.keys() & set(product(zones, iter_ancestors(name)))
-
-
-def find_apex(state: State, name: Name) -> Name | None:
-    """Return the name of our closest zone that contains a name, or None."""
-    return next((above for above in iter_ancestors(name) if above in state.zones), None)
 
 
 def _decides_addresses(grant: Grant, name: Name) -> bool:

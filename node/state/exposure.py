@@ -9,7 +9,7 @@ from node.health.selection import record_of
 from node.health.service import HostName, find_endpoint, parse_endpoint
 from node.state.endpoints import keys_of_server
 from node.state.former_records import HOST_TYPES, has_server, servers_in, servers_outside_zone
-from node.state.state import FormerRecord, ServiceState, State, addresses_of, iter_publishers
+from node.state.state import FormerRecord, ServiceState, State, addresses_of, find_apex, iter_publishers
 from node.util.cancellation import until_cancelled
 from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, DNAME, NS, A, RRset, rdata_to_text, served_rrset
@@ -105,7 +105,7 @@ def _find_zones(
     state: State, services: Iterable[Name], publications: dict[bytes, set[Publication]]
 ) -> set[Name]:
     zones = {state.services[fqdn].zone for fqdn in services}
-    zones.update(apex for rows in publications.values() for row in rows if (apex := _zone_of(state, row.name)))
+    zones.update(apex for rows in publications.values() for row in rows if (apex := find_apex(state, row.name)))
     return zones
 
 
@@ -216,13 +216,9 @@ def _iter_redirection_keys(state: State, name: Name) -> Iterator[tuple[Name, int
         yield above, NS
 
 
-def _zone_of(state: State, name: Name) -> Name | None:
-    return next(filter(state.zones.__contains__, iter_ancestors(name)), None)
-
-
 def _find_addresses(state: State, host: Name) -> dict[bytes, str]:
     """Return the addresses that our zones serve for a host name, packed and as text."""
-    apex = _zone_of(state, host)
+    apex = find_apex(state, host)
     rrsets = () if apex is None else filter(None, (state.zones[apex].get(host, type_) for type_ in (A, AAAA)))
     return {
         data: rdata_to_text(rrset.type, data) for rrset in rrsets if rrset.is_served for data in rrset.rdatas

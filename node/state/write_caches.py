@@ -20,6 +20,7 @@ from node.state.state import (
     State,
     addresses_of,
     entry_time_ms,
+    find_apex,
     find_publisher,
     iter_events_after,
     record_values,
@@ -251,7 +252,7 @@ def _iter_absent_answers(zone: Zone, name: Name, type_: int) -> Iterator[tuple[N
 def _iter_uncovered_wildcards(state: State, scope: WriteScope, now_ms: int) -> Iterator[FormerRecord]:
     """Yield a row for the NODATA responses of deleted names, if a wildcard now has addresses for them."""
     for name in scope.types if scope.index else ():
-        apex = next((above for above in iter_ancestors(name) if above in state.zones), None)
+        apex = find_apex(state, name)
         if apex is None or state.zones[apex].node(name) is not None or find_publisher(state, name) is not None:
             continue
         negative, *wildcards = _iter_absent_answers(state.zones[apex], name, A)

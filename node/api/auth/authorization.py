@@ -30,9 +30,9 @@ from node.state.model.command_types import (
     RevokeUserTokens,
 )
 from node.state.model.token_scopes import Need, allows
-from node.state.state import State, find_publisher
+from node.state.state import State, find_apex, find_publisher
 from node.zone.lease import SUBTREE
-from node.zone.name import Name, iter_ancestors
+from node.zone.name import Name
 from node.zone.rrset import KEY_TYPES
 
 _RECORDS = "records:write"
@@ -115,7 +115,7 @@ def _affected_zones(command: Command, state: State) -> list[Name | None]:
 def _zone_of(state: State, fqdn: Name) -> Name | None:
     if publisher := find_publisher(state, fqdn):
         return publisher.zone
-    return next((name for name in iter_ancestors(fqdn) if name in state.zones), None)
+    return find_apex(state, fqdn)
 
 
 def _key_scopes(command: Command, signed: Container[Name]) -> Iterator[Need]:

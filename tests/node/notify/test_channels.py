@@ -24,7 +24,7 @@ import trustme
 from urllib3.exceptions import InsecureRequestWarning
 
 from node.dns.worker.process import start_ticks
-from node.notify import chat, mail, program, webhook
+from node.notify import chat, chat_requests, mail, program, webhook
 from node.notify.chat import is_supported, send_chat
 from node.notify.mail import PartlyAcceptedError, build_message, send_mail
 from node.notify.program import run_script
@@ -153,6 +153,58 @@ def test_unreachable_webhook(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 # --- chat -----------------------------------------------------------------------------------------
+
+
+class RedirectingServer(ThreadingHTTPServer):
+    """Answers its first requests with these redirects, and all later ones with 200."""
+
+    def __init__(self, *statuses: int) -> None:
+        remaining = list(statuses)
+        bodies: list[bytes] = []
+
+        class Handler(BaseHTTPRequestHandler):
+            def do_POST(self) -> None:
+                bodies.append(self.rfile.read(int(self.headers.get("Content-Length", 0))))
+                self.send_response(remaining.pop(0) if remaining else 200)
+                self.send_header("Location", "/elsewhere")
+                self.end_headers()
+
+            def do_GET(self) -> None:
+                self.do_POST()
+
+            def do_PUT(self) -> None:
+                self.do_POST()
+
+            def log_message(self, *_: object) -> None:
+                pass
+
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.bodies = bodies
+        self.address = f"127.0.0.1:{self.server_address[1]}"
+
+
+@pytest.mark.parametrize("statuses", [(301,), (302,), (303,), (307, 302), (308, 307, 301), (302, 307)])
+def test_chat_fails_at_a_redirect_that_drops_the_message(statuses: tuple[int, ...]) -> None:
+    server = RedirectingServer(*statuses)
+    with serving(server), pytest.raises(NotificationError, match=r"error=30[123]"):
+        asyncio.run(send_chat(Chat(f"ntfy://{server.address}/topic"), NOTIFICATION))
+
+
+@pytest.mark.parametrize("statuses", [(307,), (308,), (307, 308)])
+def test_chat_follows_a_redirect_that_keeps_the_message(statuses: tuple[int, ...]) -> None:
+    server = RedirectingServer(*statuses)
+    with serving(server):
+        asyncio.run(send_chat(Chat(f"ntfy://{server.address}/topic"), NOTIFICATION))
+    assert [b"192.0.2.10" in body for body in server.bodies] == [True] * (len(statuses) + 1)
+
+
+@pytest.mark.parametrize(("method", "status"), [("get", 200), ("put", 301)])
+def test_only_a_lookup_of_a_chat_service_may_lose_its_body(method: str, status: int) -> None:
+    """Matrix sends a body even with the GET that looks for its server, and sends its messages with PUT."""
+    server = RedirectingServer(301)
+    with serving(server):
+        response = chat_requests._request(method, f"http://{server.address}/", data="null", timeout=30)
+    assert response.status_code == status
 
 
 def test_chat_that_waits_for_a_lookup_is_not_overtaken(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -58,6 +58,8 @@ class Nodes:
         self.running: dict[str, tuple[ProblemTracker, Alarms]] = {}
         self.has_quorum = True
         self.cannot_send: set[str] = set()
+        self.without_receivers: set[str] = set()
+        """Nodes that cannot read the secrets of the receivers."""
         self.received: list[dict[str, Any]] = []
         self.notifications: list[Notification] = []
         self.message_sizes: list[int] = []
@@ -70,9 +72,11 @@ class Nodes:
     def start(self, name: str) -> None:
         tracker = ProblemTracker()
         path = None if self._folder is None else self._folder / name
-        alarms = Alarms(
-            name, tracker, lambda: self.settings, self._send, self._record, self._clock.__next__, path
-        )
+
+        def read_settings() -> NotifierSettings:
+            return NotifierSettings("prod") if name in self.without_receivers else self.settings
+
+        alarms = Alarms(name, tracker, read_settings, self._send, self._record, self._clock.__next__, path)
         self.running[name] = tracker, alarms
 
     async def _send(self, receiver: Receiver, notifications: Sequence[Notification], node: str) -> str:
@@ -311,6 +315,58 @@ def test_corrected_receiver_is_tried_at_once() -> None:
     assert nodes.run(1, SLOW) == []
     nodes.settings = NotifierSettings("prod", {"ops": Receiver("ops", Webhook("https://new.example.net/"))})
     assert nodes.run(1, SLOW) == [("ns1", "problem.started", "answers_slow ns2")]
+
+
+@pytest.mark.parametrize("rounds", range(5, 20))
+def test_receiver_that_the_leader_lacks_gets_the_end_if_it_got_the_beginning(rounds: int) -> None:
+    """The problem may end in any round, also before the leader has learned of the delivery."""
+    nodes = Nodes()
+    nodes.without_receivers = {"ns1"}
+    nodes.run(rounds, SLOW)
+    nodes.run(LONG)
+    assert [body["event"] for body in nodes.received] in ([], ["problem.started", "problem.ended"])
+
+
+def test_receiver_that_the_leader_lacks_gets_no_end_without_a_beginning() -> None:
+    nodes = Nodes()
+    nodes.without_receivers = {"ns1"}
+    nodes.run(LONG, SLOW)
+    nodes.run(LONG)
+    assert nodes.run(6, SLOW) + nodes.run(LONG) == []
+
+
+@pytest.mark.parametrize(("quiet_rounds", "severity"), [(0, "critical"), (4, "warning")])
+def test_end_reaches_a_receiver_that_got_only_an_earlier_version(quiet_rounds: int, severity: Any) -> None:
+    """The problem becomes critical, or ends and returns. It is over before the second node has its turn."""
+    nodes = Nodes()
+    nodes.without_receivers = {"ns1"}
+    nodes.run(LONG, SLOW)
+    nodes.cannot_send = {"ns2", "ns3"}
+    nodes.run(quiet_rounds)
+    nodes.run(6, SeenProblem("answers_slow", "ns2", severity, "ns2 is slow"))
+    nodes.run(3)
+    nodes.cannot_send = set()
+    assert nodes.run(LONG) == [("ns2", "problem.ended", "answers_slow ns2")]
+
+
+def test_receiver_that_the_leader_lacks_gets_the_end_after_a_restart_of_all(tmp_path: Path) -> None:
+    """The leader raises the alarm again, and ends it before the second node has its turn."""
+    nodes = Nodes(tmp_path)
+    nodes.without_receivers = {"ns1"}
+    nodes.run(LONG, SLOW)
+    for name in list(nodes.running):
+        nodes.start(name)
+    nodes.run(START_ROUNDS + 1, SLOW)
+    assert nodes.run(LONG) == [("ns2", "problem.ended", "answers_slow ns2")]
+
+
+def test_nothing_waits_for_a_deleted_receiver(tmp_path: Path) -> None:
+    nodes = Nodes(tmp_path)
+    nodes.run(LONG, SLOW)
+    nodes.settings = NotifierSettings("prod")
+    assert nodes.run(LONG) == []
+    assert [json.loads((tmp_path / name).read_text()) for name in nodes.running] == [[], [], []]
+    assert "receiver_failing" not in [fault.code for fault in faults.present()]
 
 
 def test_filters_of_receivers() -> None:

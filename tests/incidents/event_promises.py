@@ -338,6 +338,23 @@ def check_deliveries(cluster: IncidentCluster, inbox: Inbox) -> None:
         else:
             failures.append(attempt)
 
+    _check_senders(cluster, inbox)
+
+
+def _check_senders(cluster: IncidentCluster, inbox: Inbox) -> None:
+    """A sender finishes the events that have piled up. Any other event is first tried by the usual node."""
+    usual_nodes = set()
+    for previous, attempt in pairwise(inbox.events):
+        if previous.outcome != "accepted" or not is_calm(cluster, previous.at_s - TAKEOVER_S, attempt.at_s):
+            continue
+        where = f"{inbox.receiver.name}, {attempt.at_s:.1f} s, from {attempt.node}"
+        waited_s = previous.ended_s - min(map(happened_s, attempt.bodies))
+        if waited_s > 0 and cluster.state.format >= 4:
+            assert attempt.node == previous.node, f"{where}: {previous.node} does not finish the waiting events"
+        elif waited_s < -0.1:
+            usual_nodes.add(attempt.node)
+            assert len(usual_nodes) == 1, f"{where}: the usual order has not returned"
+
 
 def _check_message(name: str, attempt: Attempt, where: str) -> None:
     assert name in PEOPLE or len(attempt.bodies) == 1, f"{where}: a program gets several events at once"

@@ -14,7 +14,7 @@ from tests.node.notify.world import HOOK, MAIL
 from tests.support.push.memory_target import NODES, Log
 
 SETTINGS = NotifierSettings("prod", batch_max=3)
-FIRST, SECOND, _ = assignment_order(NODES, "ops", 0)
+FIRST, SECOND, THIRD = assignment_order(NODES, "ops", 0)
 PEOPLE = Receiver("ops", MAIL.channel)
 EMPTY = Log().state
 EVENT_MS = 1_000_000
@@ -66,6 +66,38 @@ def test_next_step(
     step = find_step(ReceiverSchedule(receiver), with_events("", events), progress, node, age_s)
     assert step.action == action
     assert step.at == NOW_S + wait_s
+
+
+def find_order(format_: int, progress: ReceiverProgress) -> list[str]:
+    """Return the nodes in the order in which they would send an event with the log index 5."""
+    state = replace(with_events("", "iiiiiw"), format=format_)
+    times_s = {node: find_step(ReceiverSchedule(HOOK), state, progress, node).at for node in NODES}
+    assert len(set(times_s.values())) == len(NODES), "two nodes send at once"
+    return sorted(NODES, key=times_s.__getitem__)
+
+
+@pytest.mark.parametrize(
+    ("progress", "order"),
+    [
+        (ReceiverProgress(0, 6, node=SECOND), [SECOND, THIRD, FIRST]),
+        (ReceiverProgress(0, 6, node=THIRD), [THIRD, FIRST, SECOND]),
+        (ReceiverProgress(0, 6, node=SECOND, failures=1), [THIRD, FIRST, SECOND]),
+        (ReceiverProgress(0, 6, node=THIRD, failures=1), [FIRST, SECOND, THIRD]),
+        (ReceiverProgress(0, 6, node="removed"), [FIRST, SECOND, THIRD]),
+        (ReceiverProgress(0, 4, node=SECOND), [FIRST, SECOND, THIRD]),  # the event came after the last report
+    ],
+)
+def test_last_sender_goes_on_with_events_that_have_piled_up(
+    progress: ReceiverProgress, order: list[str]
+) -> None:
+    assert find_order(4, progress) == order
+
+
+@pytest.mark.parametrize("failures", range(4))
+@pytest.mark.parametrize("sender", NODES)
+def test_order_is_that_of_older_versions_while_they_may_be_members(sender: str, failures: int) -> None:
+    progress = ReceiverProgress(0, 6, node=sender, failures=failures)
+    assert find_order(3, progress) == list(assignment_order(NODES, "ops", failures))
 
 
 def test_wait_after_failures_doubles_up_to_five_minutes() -> None:

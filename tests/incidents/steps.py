@@ -42,6 +42,15 @@ OTHER_RECEIVERS = (
 )
 
 
+def fail_services(cluster: IncidentCluster, numbers: range) -> None:
+    """Create services whose only server is dead, which causes a burst of alerts."""
+    for number in numbers:
+        name = f"s{number}.example.org"
+        cluster.commit(PutService(pool(name, "192.0.2.1").service))
+        for node in NODES:
+            cluster.commit(CastVotes(node, (HealthVote(from_text(name), "192.0.2.1", up=False),)))
+
+
 class ServiceSteps:
     """Servers fail and recover, host names change, and operators act."""
 

@@ -9,12 +9,10 @@ import pytest
 from msgspec.structs import replace
 
 from node.notify.schedule import assignment_order
-from node.state.model.command import CastVotes, HealthVote, PutService
-from node.zone.name import from_text
 from tests.incidents.cluster import Attempt, Inbox, IncidentCluster
-from tests.incidents.steps import HOOK, ClusterSteps
+from tests.incidents.steps import HOOK, ClusterSteps, fail_services
 from tests.support.probe.virtual_time import run_virtually
-from tests.support.state.hosts import NODES, pool
+from tests.support.state.hosts import NODES
 
 FIRST, SECOND, _ = assignment_order(NODES, HOOK.name, 0)
 Fault = Callable[[IncidentCluster, str], None]
@@ -38,14 +36,6 @@ def play(folder: Path, incident: Callable[[IncidentCluster], Awaitable[None]], f
         return cluster.inboxes[HOOK.name]
 
     return run_virtually(main)
-
-
-def fail_services(cluster: IncidentCluster, numbers: range) -> None:
-    for number in numbers:
-        name = f"s{number}.example.org"
-        cluster.commit(PutService(pool(name, "192.0.2.1").service))
-        for node in NODES:
-            cluster.commit(CastVotes(node, (HealthVote(from_text(name), "192.0.2.1", up=False),)))
 
 
 def list_accepted(attempts: list[Attempt]) -> list[Attempt]:

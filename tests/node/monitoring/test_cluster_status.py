@@ -11,6 +11,7 @@ from node.notify.settings import ReceiverStatus
 from node.state.apply.push_targets import TARGET, PushProgress
 from node.state.model.command_types import ReportPush, WithdrawnVote, WithdrawVotes
 from node.state.node_tags import NodeTags
+from node.state.notification import PARTLY_DELIVERED
 from node.state.state import ReceiverProgress
 from node.util.faults import Fault, faults
 from node.util.fields import to_data
@@ -176,6 +177,19 @@ def test_failing_receivers(cluster: FakeCluster) -> None:
         "notifications to mail are failing: 3 failed attempts, the last from ns2: HTTP 503"
     )
     assert problem["next"] == ["qdns", "notify", "test", "mail"]
+
+
+@pytest.mark.parametrize("detail", ["HTTP 200", f"{PARTLY_DELIVERED}: bob was rejected"])
+def test_late_receiver(cluster: FakeCluster, detail: str) -> None:
+    """The note about a lost alert does not hide the warning."""
+    decided(cluster)
+    progress = ReceiverProgress(7, 9, node="ns2", detail=detail, delivered=30)
+    rows = (ReceiverStatus("ops", "mail", "mx.test", progress, is_late=True),)
+    (problem,) = read_status(cluster.context(notifier__status=lambda: rows), peers(cluster))["problems"]
+    assert problem["code"] == "receiver_failing"
+    assert problem["severity"] == "warning"
+    assert problem["text"].startswith("alerts to ops are more than a minute late: deliveries succeed")
+    assert problem["next"] == ["qdns", "notify", "show", "ops"]
 
 
 def test_failing_push(cluster: FakeCluster) -> None:

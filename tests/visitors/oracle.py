@@ -380,7 +380,11 @@ class Oracle:
     def _is_last_resort_for_ipv4(self, name: str, address: str) -> bool:
         """Return whether this is a new IPv4 address that has failed, and all others are drained or new as well."""
         target = self._world.pools[name].targets.get(address)
-        if target is None or target.is_up is not False or type_of(address) != "A":
+        if (
+            target is None
+            or (target.is_up is not False and not target.is_inner_down)
+            or type_of(address) != "A"
+        ):
             return False
         return {*_of_type("A", self._peers(name, address)).values()} <= {Condition.NEW, Condition.DRAINED}
 

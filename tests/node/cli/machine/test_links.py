@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from node.cli.errors import ExitCode, Failure
+from node.cli.machine import atomic_files
 from node.cli.machine.atomic_files import NewFile, open_new, replacing, write_new_output
 from tests.node.cli.fake import Serve
 from tests.support.cli.results import Qdns, Result, RunCommands
@@ -133,6 +134,17 @@ def test_refusal_removes_the_output_that_was_already_written() -> None:
     with pytest.raises(Failure, match=REFUSAL):
         write_new_output({Path("backups/first"): NewFile(DATA), Path("backups/link/second"): NewFile(DATA)})
     assert list(Path("backups").iterdir()) == [Path("backups/link")]
+
+
+@pytest.mark.usefixtures("backups")
+def test_key_goes_into_no_pipe_that_appears_after_the_check(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(atomic_files, "_refuse_existing", lambda _paths: None)
+    os.mkfifo("backups/key")
+    reader = os.open("backups/key", os.O_RDONLY | os.O_NONBLOCK)
+    with os.fdopen(reader, "rb") as pipe:
+        with pytest.raises(Failure, match="file exists"):
+            write_new_output({Path("backups/key"): NewFile(DATA)})
+        assert not pipe.read()
 
 
 @pytest.mark.parametrize("mode", [0o775, 0o1777])

@@ -210,6 +210,22 @@ def test_tls_check_reports_version_and_expiry(authority):
     assert result.evidence == f"TLS 1.3, certificate until {day:%Y-%m-%d}"
 
 
+@pytest.mark.parametrize(
+    ("usual", "odd"),
+    [
+        pytest.param(b"20550101000000Z", b"00000101000000Z", id="year 0"),
+        pytest.param(b"\xa0\x03\x02\x01\x02", b"\xa0\x03\x02\x01\x01", id="X.509 version 2"),
+    ],
+)
+def test_certificate_that_only_openssl_can_read_passes_without_verification(authority, usual, odd):
+    certificate = authority.issue_cert("www.example.test", not_after=datetime(2055, 1, 1, tzinfo=UTC))
+    der = ssl.PEM_cert_to_DER_cert(certificate.cert_chain_pems[0].bytes().decode())
+    assert usual in der
+    pem = ssl.DER_cert_to_PEM_cert(der.replace(usual, odd, 1))
+    certificate = trustme.LeafCert(certificate.private_key_pem.bytes(), pem.encode(), [])
+    assert probe_handshake(authority, certificate, verify=False, warn_expiry_days=14).up is True
+
+
 def test_tls_check_verifies_name(authority):
     certificate = expiring_in(authority, 30, "other.test")
     bad = probe_handshake(authority, certificate)

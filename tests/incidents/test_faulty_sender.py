@@ -119,3 +119,20 @@ def test_alarm_is_closed_although_the_leader_lacks_the_receiver(
 
     phases = [body["phase"] for attempt in play(tmp_path, incident).alarms for body in attempt.bodies]
     assert phases == ["problem", "resolved"]
+
+
+def test_alarm_is_closed_although_its_senders_have_restarted(tmp_path: Path) -> None:
+    async def incident(cluster: IncidentCluster) -> None:
+        cluster.remove_secrets("ns1")
+        cluster.cut_off = set(NODES)
+        await asyncio.sleep(120)
+        for name in ("ns2", "ns3"):
+            await cluster.stop(name)
+        for name in ("ns2", "ns3"):
+            await cluster.start(name)
+        cluster.cut_off = set()
+        cluster.note_node_change()
+        await asyncio.sleep(400)
+
+    events = [body["event"] for attempt in play(tmp_path, incident).alarms for body in attempt.bodies]
+    assert events[-1] == "quorum.restored"

@@ -19,7 +19,8 @@ class BacklogWatch:
         self.is_late = False
         """Whether deliveries have gone on for ``LATE_S`` without a failure or pause, and the next event is even older.
 
-        Age alone proves nothing: after a lost quorum, old events may go out in a few seconds.
+        Age alone proves nothing: after a lost quorum, old events may go out in a few seconds. But once it is
+        set, a failure or pause does not clear it, or other receivers would hear "resolved" while the delay grows.
         """
         self._pause_s = pause_s
         self._delivered = 0
@@ -30,15 +31,16 @@ class BacklogWatch:
     def update(self, step: NotificationStep, now: float, *, has_quorum: bool) -> None:
         """Take the next step of the receiver, and set ``is_late``. ``now`` is the event loop's time in seconds."""
         progress = step.progress
-        if step.action != "send" or progress.failures or not has_quorum:
+        if step.action != "send" or not has_quorum:
             self._busy_since = inf
             self.is_late = False
             return
-        if now - self._accepted_at > self._pause_s:
+        if progress.failures or now - self._accepted_at > self._pause_s:
             self._busy_since = inf
         if progress.delivered != self._delivered:
             self._delivered = progress.delivered
             self._accepted_at = now
             self._busy_since = min(self._busy_since, now)
         age_s = (progress.at_ms - step.events[0].at_ms) / 1000
-        self.is_late = self._accepted_at - self._busy_since >= LATE_S and age_s > LATE_S
+        has_been_busy = self._accepted_at - self._busy_since >= LATE_S
+        self.is_late = age_s > LATE_S and (self.is_late or has_been_busy)

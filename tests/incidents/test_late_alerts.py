@@ -88,3 +88,11 @@ def test_minute_starts_again_after_a_pause(tmp_path: Path) -> None:
             cluster.remove_secrets(cluster.state.receivers[PAGER.name].node)
 
     assert not any(find_late_seconds(tmp_path, 16, lose_secret).values())
+
+
+def test_failure_does_not_end_the_warning(tmp_path: Path) -> None:
+    def refuse_once(cluster: IncidentCluster, second: int) -> None:
+        cluster.inboxes[PAGER.name].is_refusing = 98 <= second < 103
+
+    for seconds in find_late_seconds(tmp_path, 40, refuse_once).values():
+        assert set(range(70, 200)) <= set(seconds)

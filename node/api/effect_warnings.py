@@ -62,7 +62,7 @@ def iter_last_good_warnings(before: State, after: State, identity: Identity, ind
         new = after.services.get(fqdn)
         if old is None or new is None or new.service.when_down != "last_good":
             continue
-        displaced = [key for key in dead_published(old) if key not in new.published]
+        displaced = sorted({*dead_published(old), *old.awaited}.difference(new.published))
         added = unhealthy_keys(new).intersection(new.published, counted_states(new)).difference(old.published)
         if displaced and added:
             yield (

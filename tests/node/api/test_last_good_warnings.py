@@ -41,6 +41,13 @@ def test_dead_primary_loses_the_name(api: Api, method: str, path: str, successor
     assert f"last_good now publishes {successor} in place of {PRIMARY}" in warnings
 
 
+def test_unchecked_server_loses_the_name(api: Api) -> None:
+    make_database(api)
+    write(api, "PUT", f"{ENDPOINTS}/{ADDED}")
+    warnings = write(api, "DELETE", f"{ENDPOINTS}/{ADDED}?allow_empty=true")
+    assert f"publishes {PRIMARY}, {REPLICA} in place of {ADDED}" in warnings
+
+
 def test_plan_warns(api: Api) -> None:
     make_database(api)
     desired = DesiredState(services=(pool(DB, PRIMARY, REPLICA, ADDED, when_down="last_good").service,))

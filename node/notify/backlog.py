@@ -20,7 +20,8 @@ class BacklogWatch:
         """Whether deliveries have gone on for ``LATE_S`` without a failure or pause, and the next event is even older.
 
         Age alone proves nothing: after a lost quorum, old events may go out in a few seconds. But once it is
-        set, a failure or pause does not clear it, or other receivers would hear "resolved" while the delay grows.
+        set, a failure, a pause or an election does not clear it. Otherwise, other receivers would hear "resolved" while
+        the delay grows.
         """
         self._pause_s = pause_s
         self._delivered = 0
@@ -33,7 +34,7 @@ class BacklogWatch:
         progress = step.progress
         if step.action != "send" or not has_quorum:
             self._busy_since = inf
-            self.is_late = False
+            self.is_late = self.is_late and step.action in ("send", "report")
             return
         if progress.failures or now - self._accepted_at > self._pause_s:
             self._busy_since = inf

@@ -96,3 +96,11 @@ def test_failure_does_not_end_the_warning(tmp_path: Path) -> None:
 
     for seconds in find_late_seconds(tmp_path, 40, refuse_once).values():
         assert set(range(70, 200)) <= set(seconds)
+
+
+def test_short_loss_of_the_quorum_does_not_end_the_warning(tmp_path: Path) -> None:
+    def lose_quorum(cluster: IncidentCluster, second: int) -> None:
+        cluster.cut_off = set(NODES) if 98 <= second < 104 else set()
+
+    for seconds in find_late_seconds(tmp_path, 40, lose_quorum).values():
+        assert set(range(70, 200)) <= set(seconds)

@@ -9,13 +9,14 @@ from msgspec.structs import replace
 from node.dns.explain import explain
 from node.health.check import NO_CHECK, Check
 from node.health.fail_open import read_fail_open
+from node.health.flap_damping import Failback
 from node.health.service import Endpoint, IpAddress
-from node.state.model.command import DeleteService, PutService
+from node.state.model.command import CastVotes, DeleteService, HealthVote, PutService
 from node.state.model.command_types import EndpointKey, SetOverrides, WithdrawnVote, WithdrawVotes
 from node.state.state import ServiceState
 from node.zone.name import from_text
 from node.zone.rrset import A
-from tests.support.state.hosts import HostCluster, alias, pool, record, unchecked, unvalidated
+from tests.support.state.hosts import NODES, HostCluster, alias, pool, record, unchecked, unvalidated
 
 EU = "eu.example.org"
 US = "us.example.org"
@@ -348,6 +349,20 @@ def test_pool_that_is_deleted_during_the_wait_stays_down() -> None:
     assert cluster.answer(WWW) == NEW
     cluster.do(DeleteService(from_text(EU)))
     assert cluster.answer(WWW) == ""
+
+
+@pytest.mark.parametrize(("is_blind", "answer"), [(True, NEW), (False, STANDBY)])
+def test_outage_that_only_blind_nodes_saw_needs_no_failback_after_the_wait(is_blind: bool, answer: str) -> None:
+    cluster = Outage(DEAD)
+    cluster.do(record(HOST, "A", OTHER))
+    cluster.do(pool(US, HOST))
+    cluster.vote(US, OTHER, up=True)
+    cluster.do(unchecked(WWW, US, STANDBY, mode="active-standby", failback=Failback("manual")))
+    for node in NODES:
+        cluster.do(CastVotes(node, (HealthVote(from_text(US), OTHER, False, is_blind=is_blind),)))
+    cluster.do(record(HOST, "A", NEW))
+    cluster.vote(US, NEW, up=True)
+    assert cluster.answer(WWW) == answer
 
 
 def test_second_repair_of_a_pool_is_not_refused() -> None:

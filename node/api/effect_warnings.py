@@ -67,5 +67,6 @@ def iter_last_good_warnings(before: State, after: State, identity: Identity, ind
         if displaced and added:
             yield (
                 f"{format_name(fqdn)}: last_good now publishes {format_some(sorted(added))} in place of "
-                f"{format_some(displaced)}, without a passed check; in a database, that may be a replica"
+                f"{format_some(displaced)}, without a passed check; if that is a database's replica, "
+                "promote it, or give the name back with qdns service failover"
             )

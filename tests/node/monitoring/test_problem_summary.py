@@ -226,6 +226,8 @@ def test_pool_that_waits_for_a_first_verdict_is_no_fail_open(cluster: FakeCluste
     (problem,) = (problem for problem in problems if problem.subject == "shop.example.org")
     assert "eu.example.org is published for want of a better endpoint" in problem.text
     assert "waits for a first verdict" in problem.text
+    page = text(Api(cluster).get("/services/shop.example.org").text)
+    assert "eu.example.org is down, and waits for a first verdict" in page
 
 
 def test_service_that_works_over_ipv6_is_down_for_ipv4(cluster: FakeCluster) -> None:

@@ -7,6 +7,6 @@ from node.state.notification import DROPPED
 
 
 def test_note_on_a_lost_alert_says_when_it_ends() -> None:
-    receiver = Mock(progress=Mock(failures=0, detail=DROPPED))
+    receiver = Mock(progress=Mock(failures=0, detail=DROPPED), is_late=False)
     (problem,) = find_receiver_problems(Mock(receivers=lambda: [receiver]))
     assert "stays until the next alert" in problem.text

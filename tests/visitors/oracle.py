@@ -293,7 +293,9 @@ class Oracle:
         }
         hosts = {key: target.host for key, target in pool.targets.items()}
         up = {key for key, target in pool.targets.items() if target.is_up}
-        return Served(pool.keys, given, trusted, hosts, up, self._is_all_down(name))
+        # A service that checks the name of a pool may have found it down before the wait.
+        is_name_awaited = pool.is_checked and any(self._is_awaited(key) for key in given if not is_address(key))
+        return Served(pool.keys, given, trusted, hosts, up, self._is_all_down(name) or is_name_awaited)
 
     # --- promises ---------------------------------------------------------------------------------
 

@@ -373,6 +373,24 @@ def test_second_repair_of_a_pool_is_not_refused() -> None:
     assert cluster.answer(WWW) == f"{NEW} {OTHER} {STANDBY_IPV6}"
 
 
+def test_waiting_pool_that_fails_the_outer_check_can_be_replaced() -> None:
+    cluster = Outage(DEAD)
+    cluster.do(record(HOST, "A", STANDBY))
+    cluster.do(pool(WWW, EU, answer="cname"))
+    cluster.vote(WWW, EU, up=False)
+    cluster.define(NEW)
+    cluster.do(pool(WWW, HOST, answer="cname"))
+    assert cluster.answer(WWW) == HOST
+
+
+def test_last_pool_is_not_drained_by_mistake_during_its_wait() -> None:
+    cluster = Outage(DEAD)
+    cluster.do(unchecked(WWW, EU))
+    cluster.define(NEW)
+    drain = SetOverrides((EndpointKey(from_text(WWW), EU),), "drain")
+    assert "without a healthy endpoint" in cluster.refusal(drain)
+
+
 def test_explanation_names_the_wait() -> None:
     cluster = Outage(DEAD)
     cluster.do(unchecked(WWW, EU, STANDBY))

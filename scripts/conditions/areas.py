@@ -20,11 +20,7 @@ AREAS = {
         "raft/node*",
         _RAFT_TESTS,
     ),
-    "state": Area(
-        "node/state/apply node/state/changes/undo.py node/state/backup.py node/state/snapshot.py "
-        "node/state/endpoints.py",
-        "tests/node/state tests/node/health/test_scenarios.py",
-    ),
+    "state": Area("node/state", "tests/node/state tests/node/health/test_scenarios.py"),
     "access": Area(
         "node/api/auth node/api/dispatch.py node/api/table_sealing.py node/api/v1/tokens.py node/api/v1/users.py "
         "node/api/v1/join.py node/state/model/token_scopes.py node/zone/grant* node/cluster/address_rights.py "

@@ -11,7 +11,7 @@ from node.health.check import Check
 from node.state.apply.health_evaluation import owned_values
 from node.state.apply.push_targets import TARGET
 from node.state.model.command import PutService
-from node.state.model.command_types import Target
+from node.state.model.command_types import Target, WithdrawnVote, WithdrawVotes
 from node.state.state import Delivery
 from node.zone.name import from_text
 from tests.support.state.hosts import HostCluster, pool, record, unchecked
@@ -36,6 +36,33 @@ def test_push_targets_learn_of_the_addresses_that_one_change_removes(format_: in
     retired = set(owned_values(cluster.state.services[from_text(WWW)])) - {addresses[0]}
     removed = cluster.state.deliveries.get("bind", Delivery()).removed_records
     assert len(retired) + len(removed) == remembered
+
+
+@pytest.mark.parametrize("format_", [3, 4])
+def test_push_targets_learn_of_all_addresses_that_a_host_name_loses(format_: int) -> None:
+    cluster = make_cluster(format_)
+    addresses = [f"192.0.2.{number}" for number in range(1, 101)]
+    cluster.do(TARGET.put(Target("bind", "rfc2136")))
+    cluster.do(record(FRA, "A", *addresses))
+    cluster.do(unchecked(WWW, FRA))
+    cluster.do(record(FRA, "A", addresses[0]))
+    retired = set(owned_values(cluster.state.services[from_text(WWW)])) - {addresses[0]}
+    removed = cluster.state.deliveries.get("bind", Delivery()).removed_records
+    assert len(retired) + len(removed) >= 99
+
+
+def test_replaced_ipv6_address_leaves_beside_a_dead_host_name_that_is_probed() -> None:
+    """Without heartbeats, an address that the nodes cannot check does not take the verdict of its name."""
+    cluster = make_cluster(4)
+    cluster.do(record(FRA, "A", "192.0.2.2"))
+    cluster.do(record(FRA, "AAAA", "2001:db8::2"))
+    cluster.do(pool(WWW, "192.0.2.1", "2001:db8::1", FRA))
+    cluster.do(WithdrawVotes("ns1", (WithdrawnVote(from_text(WWW), "2001:db8::2", "no route"),)))
+    cluster.vote(WWW, "192.0.2.1", up=True)
+    cluster.vote(WWW, "192.0.2.2", up=False)
+    cluster.do(pool(WWW, "192.0.2.3", FRA))
+    cluster.vote(WWW, "192.0.2.3", up=True)
+    assert cluster.answer(WWW) == "192.0.2.3"
 
 
 @pytest.mark.parametrize(("format_", "answer"), [(3, "192.0.2.4"), (4, "192.0.2.1")])

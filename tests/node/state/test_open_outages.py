@@ -16,7 +16,7 @@ from node.state.model.command_types import EndpointKey, SetOverrides, WithdrawnV
 from node.state.state import ServiceState
 from node.zone.name import from_text
 from node.zone.rrset import A
-from tests.support.state.hosts import NODES, HostCluster, alias, pool, record, unchecked, unvalidated
+from tests.support.state.hosts import LB, NODES, HostCluster, alias, pool, record, unchecked, unvalidated
 
 EU = "eu.example.org"
 US = "us.example.org"
@@ -134,6 +134,15 @@ def test_host_name_whose_probe_address_cannot_be_checked_is_not_waited_for() -> 
     assert not cluster.service().is_down
 
 
+def test_address_of_a_host_name_that_cannot_be_checked_is_not_waited_for() -> None:
+    cluster = Outage(DEAD_IPV6)
+    cluster.do(record(HOST, "AAAA", NEW_IPV6))
+    cluster.define(HOST)
+    assert cluster.service().awaited == (NEW_IPV6,)
+    cluster.cannot_check(NEW_IPV6)
+    assert not cluster.service().is_down
+
+
 def test_new_address_of_a_dead_load_balancer() -> None:
     cluster = Outage(DEAD)
     cluster.do(record(HOST, "A", DEAD))
@@ -185,6 +194,15 @@ def test_host_name_that_shares_an_ipv6_address_does_not_end_a_loss_of_ipv4() -> 
     cluster.do(record(HOST, "AAAA", STANDBY_IPV6))
     cluster.define(NEW, STANDBY_IPV6, HOST)
     assert cluster.service().awaited == (NEW,)
+
+
+def test_second_alert_follows_if_ipv6_fails_during_the_wait_for_ipv4() -> None:
+    cluster = Outage(DEAD, STANDBY_IPV6, separate_families=True)
+    cluster.vote(EU, STANDBY_IPV6, up=True)
+    cluster.define(NEW, STANDBY_IPV6)
+    cluster.alerts()
+    cluster.vote(EU, STANDBY_IPV6, up=False)
+    assert cluster.alerts() == ["service.down"]
 
 
 def test_wait_does_not_widen_a_loss_of_ipv4() -> None:
@@ -292,6 +310,38 @@ def test_pool_with_only_ipv6_waits_beside_a_standby_with_only_ipv6() -> None:
     assert cluster.answer(WWW) == STANDBY_IPV6
 
 
+def test_standby_without_an_address_does_not_keep_ipv4_from_the_pool() -> None:
+    cluster = Outage(DEAD)
+    cluster.do(unchecked(WWW, EU, LB, STANDBY_IPV6))
+    cluster.define(NEW)
+    assert cluster.answer(WWW) == f"{NEW} {STANDBY_IPV6}"
+
+
+def test_service_for_ipv6_keeps_a_pool_that_waits_only_for_ipv4() -> None:
+    cluster = Outage(DEAD, NEW_IPV6, separate_families=True)
+    cluster.vote(EU, NEW_IPV6, up=True)
+    cluster.do(unchecked(WWW, EU, STANDBY_IPV6, mode="active-standby", family="ipv6"))
+    cluster.define(NEW, NEW_IPV6)
+    assert cluster.answer(WWW) == NEW_IPV6
+
+
+def test_service_for_ipv6_learns_of_the_wait_through_an_alias() -> None:
+    cluster = Outage(DEAD_IPV6)
+    cluster.do(alias(MIDDLE, EU))
+    cluster.do(unchecked(WWW, MIDDLE, family="ipv6", when_down="nodata"))
+    cluster.define(NEW_IPV6)
+    assert cluster.answer(WWW) == NEW_IPV6
+
+
+def test_pool_that_is_new_itself_waits_for_the_outer_check_even_beside_ipv6() -> None:
+    cluster = Outage(DEAD)
+    cluster.define(NEW)
+    cluster.do(pool(WWW, STANDBY_IPV6))
+    cluster.vote(WWW, STANDBY_IPV6, up=True)
+    cluster.do(pool(WWW, STANDBY_IPV6, EU))
+    assert cluster.answer(WWW) == STANDBY_IPV6
+
+
 def test_drained_standby_does_not_keep_ipv4_from_the_pool() -> None:
     cluster = Outage(DEAD)
     cluster.do(unchecked(WWW, EU, STANDBY, STANDBY_IPV6))
@@ -320,6 +370,19 @@ def test_older_votes_on_the_name_of_a_pool_do_not_decide(fields: dict[str, Any])
     assert EU not in cluster.service(WWW).published
     cluster.vote(EU, NEW, up=True)
     assert EU in cluster.service(WWW).published
+
+
+def test_older_votes_on_the_probe_address_of_a_pool_do_not_decide() -> None:
+    cluster = Outage(DEAD)
+    service = pool(WWW, EU, STANDBY, mode="active-standby").service
+    primary, standby = service.endpoints
+    cluster.do(
+        PutService(replace(service, endpoints=(replace(primary, probe_address=IpAddress(OTHER)), standby)))
+    )
+    cluster.set_verdicts(WWW, EU, STANDBY, up=True)
+    cluster.define(NEW)
+    assert dict(cluster.service(WWW).endpoints)[EU].verdict == "down"
+    assert cluster.answer(WWW) == STANDBY
 
 
 def test_address_that_a_dead_pool_has_too_is_used() -> None:
@@ -363,6 +426,18 @@ def test_outage_that_only_blind_nodes_saw_needs_no_failback_after_the_wait(is_bl
     cluster.do(record(HOST, "A", NEW))
     cluster.vote(US, NEW, up=True)
     assert cluster.answer(WWW) == answer
+
+
+def test_blind_outage_of_a_pool_that_proves_real_needs_a_failback() -> None:
+    cluster = Outage(DEAD)
+    cluster.do(pool(US, OTHER))
+    cluster.vote(US, OTHER, up=True)
+    cluster.do(unchecked(WWW, US, STANDBY, mode="active-standby", failback=Failback("manual")))
+    for node in NODES:
+        cluster.do(CastVotes(node, (HealthVote(from_text(US), OTHER, False, is_blind=True),)))
+    cluster.vote(US, OTHER, up=False)
+    cluster.vote(US, OTHER, up=True)
+    assert cluster.answer(WWW) == STANDBY
 
 
 def test_second_repair_of_a_pool_is_not_refused() -> None:

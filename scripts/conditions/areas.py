@@ -13,7 +13,9 @@ class Area(NamedTuple):
 _RAFT_TESTS = "tests/raft tests/sim"
 
 AREAS = {
-    "storage": Area("raft/storage", _RAFT_TESTS),
+    "storage": Area(
+        "raft/storage", f"{_RAFT_TESTS} tests/node/cli/test_stored_data.py tests/node/cli/test_node_repair.py"
+    ),
     "consensus": Area("raft/consensus", _RAFT_TESTS),
     "raft": Area(
         "raft/driver* raft/membership* raft/state_* raft/network raft/secret* raft/identity* raft/data_survey* "

@@ -1,5 +1,6 @@
 """The commit index beside the journal."""
 
+import errno
 import os
 from pathlib import Path
 from unittest.mock import Mock
@@ -99,4 +100,37 @@ def test_file_is_synced_after_a_thread_has_failed_to_start(
     assert file.read() == (7, 2)
     assert not file.repair()
     wait_until(lambda: synced.called, "the file is synced")
+    file.close()
+
+
+def count_descriptors(path: Path) -> int:
+    return sum(os.path.realpath(link) == str(path) for link in Path("/proc/self/fd").iterdir())
+
+
+def test_writes_and_late_threads_neither_leak_nor_close_other_descriptors(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """On a busy machine, ``repair`` may start a second thread before the first one has begun."""
+    threads = []
+    monkeypatch.setattr(commit_file, "_thread", Mock(start_new_thread=lambda run, _: threads.append(run)))
+    file = CommitFile(tmp_path / "commit", "ours")
+    for index in range(1, 5):
+        file.write(index, 1)
+    file.repair()
+    file.close()
+    for run in threads:
+        run()  # a second ``close`` of the descriptor would raise
+    assert count_descriptors(file.path) == 0
+
+
+def test_node_goes_on_if_it_runs_out_of_descriptors_for_the_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file = CommitFile(tmp_path / "commit", "ours")
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "dup", Mock(side_effect=OSError(errno.EMFILE, "Too many open files")))
+        file.write(7, 2)
+    assert not file.repair()
+    file.write(8, 2)
+    assert file.read() == (8, 2)
     file.close()

@@ -1,17 +1,23 @@
 """``force_new_cluster`` after a lost majority."""
 
+from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from node.certificates.issuing import create_ca
 from raft.consensus.pysyncobj_adapter import NO_OPERATION
 from raft.errors import RaftError
+from raft.identity import NodeIdentity
 from raft.membership import Membership, MembershipChange, RaftMember, decode_membership, encode_membership
+from raft.network.tls import FileCredentials
 from raft.proposal import Committed
 from raft.storage.force_new_cluster import force_new_cluster, inspect
 from raft.storage.journal import WalJournal
 from raft.storage.snapshot_file import SnapshotMeta, SnapshotStore
-from tests.raft.nodes import RaftCluster, wait_for_voters
+from tests.raft.nodes import RaftCluster, single_node_settings, wait_for_voters
+from tests.support.raft.certificates import files_of
 from tests.support.wait import wait_until
 
 
@@ -138,3 +144,63 @@ def test_removed_keys_of_the_snapshot_stay_removed(tmp_path: Path) -> None:
     journal.close()
     assert forced.voters == ("n1",)
     assert forced.removed_keys == (("n9", "key"),)
+
+
+def write_journal(data_dir: Path, indexes: range, membership: Membership | None = None) -> None:
+    """Write entries of term 1; the last one has the membership."""
+    journal = WalJournal(data_dir / "journal", "test", "solo")
+    for index in indexes:
+        has_members = membership is not None and index == indexes[-1]
+        journal.add(encode_membership(membership) if has_members else NO_OPERATION, index, 1)
+    journal.close()
+
+
+@pytest.mark.parametrize(
+    ("indexes", "last_index"),
+    [(range(1, 30), 29), (range(15, 30), 29), (range(1, 10), 20), (range(0), 20), (range(27, 30), 29)],
+    ids=["an uncut journal", "a cut one", "an older one", "an empty one", "one that begins too late"],
+)
+def test_entries_after_the_snapshot_are_kept(tmp_path: Path, indexes: range, last_index: int) -> None:
+    write_journal(tmp_path, indexes)
+    SnapshotStore(tmp_path / "snapshot", "test").write(SnapshotMeta(20, 1, 19, 1, ()), iter([b"x"]))
+    assert force_new_cluster(single_node_settings(tmp_path)).last_index == last_index
+
+
+@pytest.mark.parametrize(
+    ("indexes", "changes", "refusal"),
+    [
+        pytest.param(range(0), {}, "is empty", id="no entry"),
+        pytest.param(range(1, 2), {}, "is empty", id="only the first entry"),
+        pytest.param(range(1, 5), {"data_dir": None}, "no journal", id="no data directory"),
+        pytest.param(range(1, 5), {"replicas": frozenset({"solo"})}, "is a replica", id="a removed replica"),
+    ],
+)
+def test_only_a_voter_with_data_can_be_forced(
+    tmp_path: Path, indexes: range, changes: dict[str, Any], refusal: str
+) -> None:
+    membership = Membership("h", (RaftMember("other", "127.0.0.1:1", "voter"),))
+    write_journal(tmp_path, indexes, membership)
+    with pytest.raises(RaftError, match=refusal):
+        force_new_cluster(replace(single_node_settings(tmp_path), **changes))
+
+
+@pytest.mark.parametrize("is_removed", [False, True], ids=["a member", "a removed node"])
+def test_forced_node_keeps_its_keys_and_refuses_those_of_removed_nodes(
+    tmp_path: Path, is_removed: bool
+) -> None:
+    tls = files_of(tmp_path, "solo", create_ca("test"), cluster="test")
+    own_key = FileCredentials(tls, NodeIdentity("test", "solo", "voter")).key_id
+    members = [RaftMember("lost", "127.0.0.1:1", "voter")]
+    removed_keys = [("solo", "stolen"), ("n9", "key")]
+    if is_removed:
+        removed_keys.append(("solo", own_key))
+    else:
+        members.append(RaftMember("solo", "127.0.0.1:2", "voter", key_ids=(own_key,)))
+    write_journal(tmp_path, range(1, 3), Membership("h", tuple(members), removed_keys=tuple(removed_keys)))
+
+    assert force_new_cluster(replace(single_node_settings(tmp_path), tls=tls)).lost == ("lost",)
+    journal = WalJournal(tmp_path / "journal", "test", "solo")
+    forced = decode_membership(journal[-1][0])
+    journal.close()
+    assert forced.removed_keys == (("solo", "stolen"), ("n9", "key"))
+    assert forced.members[0].key_ids == (() if is_removed else (own_key,))

@@ -20,7 +20,7 @@ from pysyncobj.journal import MemoryJournal
 from raft.errors import DiskFault, RaftError
 from raft.storage.disk import AppendFile, FileStat, RealDisk
 from raft.storage.journal import WalJournal
-from raft.storage.journal_records import MARK_BYTES, encode_mark
+from raft.storage.journal_records import MARK_BYTES, encode_entry, encode_mark, encode_record
 from tests.support.raft.failing_disk import FailingDisk
 
 IDENTITY = ("c1", "ns1")
@@ -643,7 +643,13 @@ def test_size_of_entries_does_not_depend_on_their_position(tmp_path: Path) -> No
 
 
 def test_closed_journal_leaves_no_file_open(tmp_path: Path) -> None:
-    journal = open_journal(tmp_path)
+    """A deleted file takes space for as long as it is open."""
+    disk = FailingDisk()
+    journal = WalJournal(tmp_path / "journal", *IDENTITY, disk)
+    journal.reset([(b"", 5, 1)])
+    disk.fails = "write"
+    with pytest.raises(DiskFault):
+        journal.reset([(b"", 9, 1)])
     journal.close()
     open_files = [Path(os.path.realpath(descriptor)) for descriptor in Path("/proc/self/fd").iterdir()]
     assert [path for path in open_files if path.is_relative_to(tmp_path)] == []
@@ -665,4 +671,84 @@ def test_journal_that_was_rewritten_on_another_volume_fails_its_check(
     journal.deleteEntriesTo(1)
     with pytest.raises(DiskFault, match="another volume"):
         journal.check()
+    journal.close()
+
+
+def test_timer_writes_the_commit_index_of_a_sealed_journal(tmp_path: Path) -> None:
+    journal = open_journal(tmp_path)
+    journal.add(b"one", 1, 1)
+    journal.sync()
+    journal.onOneSecondTimer()
+    journal.setRaftCommitIndex(1)
+    journal.onOneSecondTimer()
+    shutil.copytree(tmp_path, tmp_path / "crashed")
+    journal.close()
+    again = open_journal(tmp_path / "crashed")
+    assert again.getRaftCommitIndex() == 1
+    again.close()
+
+
+def test_timer_does_not_take_buffered_entries_for_a_seal(tmp_path: Path) -> None:
+    """Without a later batch, damage to them would pass for an incomplete write."""
+    journal = open_journal(tmp_path)
+    journal.setCurrentTerm(1, None)
+    journal.add(b"promised", 1, 1)
+    journal.onOneSecondTimer()
+    journal.close()
+    path = tmp_path / "journal"
+    path.write_bytes(path.read_bytes().replace(b"promised", b"damaged!"))
+    with pytest.raises(RaftError, match="is damaged"):
+        open_journal(tmp_path)
+
+
+@pytest.mark.parametrize(
+    "record",
+    [encode_entry(3, 1, b"after a gap"), encode_record(99, b"")],
+    ids=["an entry is missing", "an unknown type"],
+)
+def test_record_with_a_valid_checksum_but_no_sense_is_refused(tmp_path: Path, record: bytes) -> None:
+    journal = open_journal(tmp_path)
+    journal.add(b"one", 1, 1)
+    journal.close()
+    with (tmp_path / "journal").open("ab") as file:
+        file.write(record)
+    with pytest.raises(RaftError, match="is damaged"):
+        open_journal(tmp_path)
+
+
+def test_batch_that_ends_after_one_of_its_records_does_not_count(tmp_path: Path) -> None:
+    journal = open_journal(tmp_path)
+    journal.add(b"first", 1, 1)
+    journal.sync()
+    journal.add(b"second", 2, 1)
+    size = journal.bytes_on_disk
+    journal.add(b"third", 3, 1)
+    journal.close()
+    os.truncate(tmp_path / "journal", size)
+    assert read_journal(tmp_path)[0] == [(b"first", 1, 1)]
+
+
+def test_intact_journal_leaves_no_copies_and_keeps_an_earlier_torn_write(tmp_path: Path) -> None:
+    write_batches(tmp_path)
+    (tmp_path / "journal.torn").write_bytes(b"torn")
+    journal = open_journal(tmp_path)
+    journal.recover()
+    journal.close()
+    assert not (tmp_path / "set-aside").exists()
+    assert (tmp_path / "journal.torn").read_bytes() == b"torn"
+
+
+def test_new_journal_on_a_failing_disk_is_a_disk_fault(tmp_path: Path) -> None:
+    disk = FailingDisk()
+    disk.fails = "create"
+    with pytest.raises(DiskFault):
+        WalJournal(tmp_path / "journal", *IDENTITY, disk)
+
+
+def test_journal_on_a_read_only_disk_can_be_read_and_closed(tmp_path: Path) -> None:
+    entries = write_batches(tmp_path)[-1][1]
+    disk = FailingDisk()
+    disk.open_append = Mock(side_effect=OSError(errno.EROFS, "Read-only file system"))
+    journal = WalJournal(tmp_path / "journal", *IDENTITY, disk)
+    assert journal[:] == entries
     journal.close()

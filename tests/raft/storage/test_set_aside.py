@@ -5,6 +5,8 @@ import os
 import shutil
 from itertools import count
 from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -144,3 +146,61 @@ def test_replaced_journal_is_kept_on_an_almost_full_disk(
     copy = set_aside(tmp_path, module.JOURNAL_REPLACED)
     assert copy is not None
     assert contents(copy) == FILES
+
+
+def test_copy_leaves_space_for_a_new_journal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    usage = shutil.disk_usage(tmp_path)._replace(free=150)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _path: usage)
+    fill(tmp_path)
+    with pytest.raises(OSError, match="No space"):
+        set_aside(tmp_path, "repair")
+
+
+@pytest.mark.parametrize("number", [errno.EIO, errno.EACCES])
+def test_unreadable_file_is_kept(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int) -> None:
+    """Otherwise the node could never replace it."""
+    monkeypatch.setattr(shutil, "copy2", Mock(side_effect=OSError(number, os.strerror(number))))
+    fill(tmp_path)
+    assert contents(set_aside(tmp_path, "journal-damaged", ["journal"])) == {"journal": FILES["journal"]}
+
+
+def test_folder_in_the_place_of_a_file_is_moved_away(tmp_path: Path) -> None:
+    (tmp_path / "journal").mkdir()
+    copy = set_aside(tmp_path, "journal-damaged", ["journal"])
+    assert (copy / "journal").is_dir()
+    assert data_names(tmp_path) == []
+
+
+@pytest.mark.parametrize(
+    ("first", "missing"),
+    [
+        pytest.param({"reason": "snapshot-damaged", "names": ["snapshot"]}, [], id="a copy of one file"),
+        pytest.param({"reason": "repair"}, [], id="a copy of all files"),
+        pytest.param({"reason": "repair"}, ["commit", "journal"], id="only the snapshot is left"),
+    ],
+)
+def test_emptying_does_not_take_an_earlier_copy_for_its_own(
+    tmp_path: Path, first: dict[str, Any], missing: list[str]
+) -> None:
+    fill(tmp_path)
+    set_aside(tmp_path, **first)
+    for name in missing:
+        (tmp_path / name).unlink()
+    before = contents(tmp_path)
+    copy = set_aside(tmp_path, "manual", empty=True)
+    assert [each.reason for each in list_copies(tmp_path)] == [first["reason"], "manual"]
+    assert contents(copy) == before
+
+
+def test_other_files_are_set_aside_only_to_empty_the_directory(tmp_path: Path) -> None:
+    (tmp_path / "statistics").touch()
+    assert set_aside(tmp_path, "repair") is None
+    set_aside(tmp_path, "manual", empty=True)
+    assert data_names(tmp_path) == []
+
+
+def test_emptying_works_without_hard_links(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Path, "hardlink_to", Mock(side_effect=OSError(errno.EPERM, "Operation not permitted")))
+    fill(tmp_path)
+    assert contents(set_aside(tmp_path, "manual", empty=True)) == FILES
+    assert data_names(tmp_path) == []

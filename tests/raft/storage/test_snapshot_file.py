@@ -1,11 +1,13 @@
 """Snapshot files and the transfer of snapshots in chunks."""
 
+import zlib
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
-from raft.errors import RaftError
+from raft.errors import DiskFault, RaftError
 from raft.storage.disk import AppendFile, RealDisk
 from raft.storage.snapshot_file import SnapshotDamaged, SnapshotMeta, SnapshotStore
 from tests.support.raft.failing_disk import FailingDisk
@@ -201,3 +203,65 @@ def test_snapshot_of_format_1_is_read(tmp_path: Path) -> None:
     assert found is not None
     assert found[0] == META
     assert list(found[1]) == [b"one", b"two" * 1000, b"three"]
+
+
+@pytest.mark.parametrize("is_replaced", [False, True], ids=["the newest", "an older one"])
+def test_transfer_of_a_truncated_snapshot_ends(tmp_path: Path, is_replaced: bool) -> None:
+    """A newer file is not to blame for it."""
+    source = store(tmp_path)
+    source.write(META, iter(PIECES))
+    sending = source.start_sending()
+    with (tmp_path / "snapshot").open("r+b") as file:
+        if is_replaced:
+            source.write(META, iter([b"newer"]))
+        file.truncate(50)
+    assert source.next_chunk(sending, 100) is None
+    assert source.can_send == is_replaced
+    sending.file.close()
+
+
+def test_node_without_a_snapshot_has_none_to_send(tmp_path: Path) -> None:
+    assert not store(tmp_path).can_send
+
+
+def test_state_is_not_set_aside_without_its_snapshot(tmp_path: Path) -> None:
+    """The copy would lack the data that it is meant to keep."""
+    source = store(tmp_path)
+    source.write(META, iter(PIECES))
+    (tmp_path / "snapshot").unlink()
+    with pytest.raises(DiskFault, match="it was deleted"):
+        source.set_aside("repair")
+
+
+def test_snapshot_that_ends_inside_its_header_is_refused(tmp_path: Path) -> None:
+    data = written(tmp_path)
+    for length in range(60):
+        (tmp_path / "snapshot").write_bytes(data[:length])
+        with pytest.raises(RaftError, match="cannot be used"):
+            store(tmp_path).read()
+
+
+def test_sender_notices_damage_before_the_last_chunk_leaves(tmp_path: Path) -> None:
+    source = store(tmp_path)
+    source.write(META, iter(PIECES))
+    path = tmp_path / "snapshot"
+    path.write_bytes(path.read_bytes().replace(b"three", b"wrong"))
+    sending = source.start_sending()
+    assert source.next_chunk(sending, sending.total) is None
+    assert not source.can_send
+    sending.file.close()
+
+
+def test_piece_whose_checksum_is_zero_is_not_the_end(tmp_path: Path) -> None:
+    pieces = [bytes.fromhex("9d0ad96d"), b"more"]
+    assert zlib.crc32(pieces[0]) == 0
+    store(tmp_path).write(META, iter(pieces))
+    assert list(store(tmp_path).read()[1]) == pieces
+
+
+def test_abandoned_transfer_leaves_no_file_open(tmp_path: Path) -> None:
+    file = Mock()
+    target = SnapshotStore(tmp_path / "snapshot", "c", Mock(create=lambda _path: file))
+    for identity in ("first", "second"):
+        target.accept(identity, 0, 9, b"x")
+    assert file.close.call_count == 1

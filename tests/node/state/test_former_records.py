@@ -348,3 +348,8 @@ def test_ds_waits_for_a_ttl_that_has_fallen() -> None:
     cluster.do(SignZone(ORG, signing.KEY, signing.TIME_S))
     assert cluster.zone.longest_ttl < signing.DAY_S - SLACK_S
     assert cluster.state.signing[ORG].ds_from_s == signing.TIME_S - SLACK_S + signing.DAY_S
+
+
+def test_wait_for_a_server_covers_the_zones_that_still_publish_it(log: HostCluster) -> None:
+    log.do(put(WWW, SERVER))
+    assert find_exposure(log.state, SERVER).zones == {ORG}

@@ -7,6 +7,7 @@ import dns.message
 import dns.query
 import dns.rcode
 import dns.rdatatype
+import dns.rrset
 import dns.xfr
 import dns.zone
 import msgspec
@@ -22,7 +23,7 @@ from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.tcp import StreamSettings
 from node.dns.transfer import ixfr
 from node.zone.name import Name, from_text, to_text
-from node.zone.rrset import SOA, TXT, A, make_rrset, rdata_to_text, type_to_text
+from node.zone.rrset import RRSIG, SOA, TXT, A, make_rrset, rdata_from_text, rdata_to_text, type_to_text
 from node.zone.zone import Replacement, Zone, new_zone, with_changes
 from tests.support.dns.log import KEYS, ZONE, Log
 from tests.support.dns.server import read_frame, serve
@@ -127,6 +128,38 @@ def test_ixfr_has_only_changed_records_of_rrset() -> None:
     ).answer
     addresses = [str(rrset[0]) for rrset in answers if rrset.rdtype == A and str(rrset.name) == "n0.example."]
     assert addresses == ["0.0.0.0", "0.0.0.100"]
+
+
+def read_ixfr(zone: Zone, serial: int) -> list[dns.rrset.RRset]:
+    """Return the records of a transfer that fits into one message."""
+    (message,) = ixfr(parse(query("example. IXFR")), zone, zone.get(ZONE, SOA), serial)
+    return dns.message.from_wire(message, xfr=True, one_rr_per_rrset=True).answer
+
+
+@pytest.mark.parametrize("serial", [7, 8])
+def test_secondary_that_is_not_behind_gets_only_the_soa(serial: int) -> None:
+    """RFC 1995 section 2. It may have its version from a node that is ahead of this one."""
+    zone = new_zone(ZONE, [SOA_RRSET, make_rrset(NAMES[0], A, 5, [address(1)])], 1, 7)
+    assert [rrset.rdtype for rrset in read_ixfr(zone, serial)] == [SOA]
+
+
+def test_ixfr_has_all_changes_of_a_log_entry_in_one_step() -> None:
+    """RFC 1995 section 5. The version between the two changes has no address."""
+    many = [make_rrset(from_text(f"x{number}.example"), A, 5, [address(1)]) for number in range(20)]
+    zone = new_zone(ZONE, [SOA_RRSET, make_rrset(NAMES[0], A, 5, [address(1)]), *many], 1, 1)
+    for rrset in (None, make_rrset(NAMES[0], A, 5, [address(2)])):
+        zone = with_changes(zone, [Replacement(NAMES[0], A, rrset)], 2)
+    records = [rrset[0].serial if rrset.rdtype == SOA else rrset[0].address for rrset in read_ixfr(zone, 1)]
+    assert records == [3, 1, "0.0.0.1", 3, "0.0.0.2", 3]
+
+
+def test_signature_is_transferred_with_the_ttl_of_its_rrset() -> None:
+    """RFC 4034 section 3."""
+    ttls = {"A": 60, "TXT": 3600}
+    texts = [f"{type_} 13 2 {ttl} 20300101000000 20200101000000 1 example. AAAA" for type_, ttl in ttls.items()]
+    signatures = make_rrset(NAMES[0], RRSIG, 60, [rdata_from_text(RRSIG, text, ZONE) for text in texts])
+    records = read_ixfr(new_zone(ZONE, [SOA_RRSET, signatures], 1, 7), 1)
+    assert {rrset.covers.name: rrset.ttl for rrset in records if rrset.rdtype == RRSIG} == ttls
 
 
 @pytest.mark.parametrize(

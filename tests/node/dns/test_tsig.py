@@ -22,6 +22,7 @@ from node.dns.tsig import (
     Signature,
     TsigSigner,
     Unsigned,
+    is_signed_response,
     sign_request,
     verify_request,
 )
@@ -136,34 +137,65 @@ def test_time_outside_fudge_gets_badtime(late_s: int, error: int) -> None:
         assert answer.tsig is not None
         assert answer.tsig[0].error == BADTIME
         assert int.from_bytes(answer.tsig[0].other, "big") == now_s
+        assert answer.tsig[0].time_signed == now_s - late_s
         assert answer.tsig[0].mac
     assert message.mac
 
 
-def with_truncated_mac(packet: bytes, length: int) -> bytes:
+def test_response_has_the_time_of_the_server_and_no_other_data() -> None:
+    """RFC 8945 section 4.2. With the time of the request, the end of a long transfer would be rejected."""
+    packet, _ = signed(key())
+    now_s = verify(packet, key()).time_s + 200
+    answer = dns.message.from_wire(response_to(packet, key(), now_s=now_s), keyring=False)
+    assert answer.tsig[0].time_signed == now_s
+    assert answer.tsig[0].other == b""
+
+
+def test_only_a_signed_response_answers_a_signed_request() -> None:
+    """RFC 8945 section 5.4."""
+    now_s = int(time.time())
+    unsigned = dns.message.make_query("www.example.", "A").to_wire()
+    request = sign_request(unsigned, key(), now_s)
+    response = response_to(request, key())
+    assert is_signed_response(response, request, key(), now_s)
+    assert not is_signed_response(response_to(unsigned), request, key(), now_s)
+    assert not is_signed_response(response[:11], request, key(), now_s)
+
+
+def with_mac_length(packet: bytes, length: int) -> bytes:
     read = dns.message.from_wire(packet, keyring=False)
     query = parse(packet)
     assert query is not None
     assert read.tsig is not None
     start = query.tsig_start
     rdata = read.tsig[0]
-    truncated = rdata.replace(mac=rdata.mac[:length]).to_wire()
+    changed = rdata.replace(mac=rdata.mac[:length].ljust(length, b"x")).to_wire()
     name = read.tsig.name.to_wire()
     fixed = b"\x00\xfa\x00\xff" + bytes(4)
-    return packet[:start] + name + fixed + len(truncated).to_bytes(2, "big") + truncated
+    return packet[:start] + name + fixed + len(changed).to_bytes(2, "big") + changed
 
 
 def test_truncated_mac() -> None:
     """RFC 8945 section 5.2.2.1: at least half of the MAC, else FORMERR."""
     key_ = key()
     packet, _ = signed(key_)
-    assert verify(with_truncated_mac(packet, 16), key_).error == 0
+    assert verify(with_mac_length(packet, 16), key_).error == 0
     with pytest.raises(Unsigned):
-        verify(with_truncated_mac(packet, 15), key_)
+        verify(with_mac_length(packet, 15), key_)
     assert (
-        dns.message.from_wire(response_to(with_truncated_mac(packet, 15), key_), keyring=False).rcode()
+        dns.message.from_wire(response_to(with_mac_length(packet, 15), key_), keyring=False).rcode()
         == dns.rcode.FORMERR
     )
+
+
+def test_mac_that_is_too_long_gets_formerr() -> None:
+    """RFC 8945 section 5.2.2.1."""
+    assert response_to(with_mac_length(signed(key())[0], 33), key())[3] & 15 == dns.rcode.FORMERR
+
+
+def test_wrong_length_of_other_data_gets_formerr() -> None:
+    """RFC 8945 section 5.2. The MAC does not reveal it, because it is computed from the real length."""
+    assert response_to(signed(key())[0][:-1] + b"\x01", key())[3] & 15 == dns.rcode.FORMERR
 
 
 @given(st.binary(max_size=80), st.integers(0, 200))

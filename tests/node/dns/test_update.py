@@ -32,14 +32,16 @@ from node.dns.sockets import read_address
 from node.dns.tsig import SharedKey
 from node.dns.update import BadUpdate, read_update
 from node.state.apply.quotas import QUOTA
-from node.state.model.command import ChangeZone, PutZone
-from node.state.model.command_types import KeepSignatures, PutRRset, SignZone
+from node.state.model.command import ChangeZone, Command, DeleteZone, PutZone
+from node.state.model.command_types import DeleteRRset, KeepSignatures, PutRRset, SignZone
 from node.state.model.quota_types import Quota
 from node.state.model.zone_settings import zone_settings
 from node.zone.dnssec.keys import NO_KEYRING, Keyring
 from node.zone.grant import grant_from_text
 from node.zone.name import from_text
 from node.zone.rrset import (
+    ALIAS,
+    ANY,
     CDS,
     DNSKEY,
     GENERATED_TYPES,
@@ -51,6 +53,7 @@ from node.zone.rrset import (
     type_from_text,
     with_comments,
 )
+from raft.proposal import Unknown
 from tests.support.dns.log import ACCESS, KEYS, ZONE, Log
 from tests.support.dns.server import until
 from tests.support.dns.tsig import dnspython_key
@@ -161,6 +164,59 @@ def test_update_changes_records(case: str, build: Build, name: str, expected: li
     assert records_at(log, name) == expected
 
 
+@pytest.mark.parametrize(
+    ("steps", "removed", "added"),
+    [
+        (["delete @ NS ns2"], ["example. NS ns2.example."], []),
+        (["delete @ NS ns2", "delete @ NS ns1"], ["example. NS ns2.example."], []),
+        (
+            ["add @ NS ns3", "delete @ NS ns1", "delete @ NS ns2"],
+            ["example. NS ns1.example.", "example. NS ns2.example."],
+            ["example. NS ns3.example."],
+        ),
+        (["delete @ TXT text"], ['example. TXT "text"'], []),
+        (["delete @ SOA ns1 host 1 3600 600 604800 60", "delete @ TXT"], ['example. TXT "text"'], []),
+        (["delete sub NS ns1"], ["sub.example. NS ns1.example."], []),
+        (["delete sub NS"], ["sub.example. NS ns1.example."], []),
+        (["delete shop TXT"], ['shop.example. TXT "text"'], []),
+        (["delete www A 192.0.2.1", "add www CNAME shop"], ["www.example. A 192.0.2.1"], []),
+        (
+            ["delete www", "add www CNAME shop"],
+            ["www.example. A 192.0.2.1", "www.example. A 192.0.2.2"],
+            ["www.example. CNAME shop.example."],
+        ),
+    ],
+)
+def test_deletion_spares_only_what_the_zone_needs(
+    steps: list[str], removed: list[str], added: list[str]
+) -> None:
+    """RFC 2136 section 3.4.2: the SOA and the last NS of the apex stay, and a CNAME needs an empty name."""
+    log = Log(
+        rrset("example.", "TXT", "text"),
+        rrset("sub.example.", "NS", "ns1"),
+        rrset("shop.example.", "ALIAS", "lb.example.net."),
+        rrset("shop.example.", "TXT", "text"),
+        rrset("www.example.", "A", "192.0.2.1", "192.0.2.2"),
+    )
+    log.apply(ChangeZone(ZONE, (PutRRset(rrset("example.", "NS", "ns1", "ns2")),)))
+
+    def build(update: dns.update.UpdateMessage) -> None:
+        for step in steps:
+            verb, name, *fields = step.split(maxsplit=3)
+            if verb == "add":
+                update.add(name, 60, *fields)
+            else:
+                update.delete(name, *fields)
+
+    def read_records() -> set[str]:
+        return set(lines(each for each in log.state.zones[ZONE].iter_rrsets() if each.type != SOA))
+
+    before = read_records()
+    assert send_update(log, build)[0] == dns.rcode.NOERROR
+    assert sorted(before - read_records()) == removed
+    assert sorted(read_records() - before) == added
+
+
 def test_records_that_stay_keep_their_comments() -> None:
     addresses = rrset("www.example.", "A", "192.0.2.1", "192.0.2.2")
     alias = rrset("a.example.", "CNAME", "www")
@@ -204,6 +260,7 @@ PREREQUISITES: list[tuple[str, Build, str]] = [
     ("2.4.4 name is in use", lambda u: u.present("nothing"), "NXDOMAIN"),
     ("2.4.5 name is not in use", lambda u: u.absent("nothing"), "NOERROR"),
     ("2.4.5 name is not in use", lambda u: u.absent("www"), "YXDOMAIN"),
+    ("3.2.5 the one that fails counts", lambda u: (u.present("www"), u.absent("www", "A")), "YXRRSET"),
 ]
 
 
@@ -397,6 +454,8 @@ def raw_record(section: int, type_: int, class_: int, ttl: int, rdata: bytes) ->
         (1, 1, 1, 5, bytes(4)),
         (1, 1, 255, 0, bytes(4)),
         (1, 1, 3, 0, b""),
+        (1, 1, 1, 0, b""),
+        (2, 1, 1, 5, b""),
         (2, 255, 1, 0, b""),
         (2, 252, 1, 0, b""),
         (2, 1, 1, 5, bytes(3)),
@@ -432,6 +491,43 @@ def test_update_without_quorum_gets_servfail() -> None:
     rcode, text = send_update(log, lambda u: u.add("x", 60, "A", "192.0.2.9"))
     assert rcode == dns.rcode.SERVFAIL
     assert text == "only 1 of 3 nodes is here"
+
+
+def propose_update(log: Log) -> Propose:
+    """Return the pending proposal of an update that adds a name unless it is in use."""
+    update = dns.update.UpdateMessage("example.")
+    update.absent("www")
+    update.add("www", 60, "A", "192.0.2.9")
+    update.use_tsig(dnspython_key(KEYS[from_text("all")]))
+    outcome = respond(update.to_wire(), CLIENT, log.view(), 0, int(time.time()))
+    assert isinstance(outcome, Propose)
+    return outcome
+
+
+def test_update_with_an_unknown_outcome_gets_servfail() -> None:
+    """RFC 2136 section 4.6: the client then asks another server."""
+    log = new_log()
+    response = propose_update(log).finish(Unknown("the leader has failed"), log.view(), int(time.time()))
+    assert response.rcode == dns.rcode.SERVFAIL
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "rcode"),
+    [
+        ([DeleteZone(ZONE)], [], "NOTAUTH"),
+        ([], [DeleteZone(ZONE)], "YXDOMAIN"),
+        ([], [ChangeZone(ZONE, (DeleteRRset(from_text("www.example."), ANY),))], "YXDOMAIN"),
+    ],
+)
+def test_rcode_is_that_of_the_moment_at_which_the_update_was_applied(
+    before: list[Command], after: list[Command], rcode: str
+) -> None:
+    """RFC 2136 sections 3.1.1 and 3.2.5. Other clients change the zone while the update is pending."""
+    log = new_log()
+    pending = propose_update(log)
+    outcomes = [log.apply(command) for command in (*before, pending.command, *after)]
+    response = pending.finish(outcomes[len(before)], log.view(), int(time.time()))
+    assert dns.rcode.to_text(response.rcode) == rcode
 
 
 def test_update_is_atomic() -> None:
@@ -643,6 +739,12 @@ def test_an_alias_stays(build: Build) -> None:
     log = Log(rrset("www.example.", "A", "192.0.2.1"), rrset("shop.example.", "ALIAS", "www.example."))
     assert send_update(log, build)[0] == dns.rcode.REFUSED
     assert records_at(log, "shop.example.") == ["shop.example. A 192.0.2.1", "shop.example. ALIAS www.example."]
+
+
+def test_update_cannot_add_an_alias() -> None:
+    log = new_log()
+    assert send_update(log, raw_record(2, ALIAS, 1, 60, from_text("www.example.")))[0] == dns.rcode.REFUSED
+    assert log.proposals == []
 
 
 def test_an_alias_stays_if_the_key_lists_its_type() -> None:

@@ -3,7 +3,7 @@
 import pytest
 
 from node.daemon.settings import notifier_settings
-from node.notify.settings import Mail, Script, Subscription, Webhook
+from node.notify.settings import Chat, Mail, Script, Subscription, Webhook
 from tests.node.config.helpers import MINIMAL, accepted, errors_of, warnings_of
 
 
@@ -38,6 +38,29 @@ def test_script_and_mail(monkeypatch) -> None:
     mail = accepted(notify(*lines, 'tls = "implicit"', 'user = "u"', 'password = "env:MAIL"'))
     channel = notifier_settings(mail, {"MAIL": "hunter2"}).receivers["ops"].channel
     assert channel == Mail("2001:db8::1", 465, "implicit", "a@b.test", ("c@d.test", "e@f.test"), "u", "hunter2")
+
+
+@pytest.mark.parametrize(
+    ("lines", "channel", "address"),
+    [
+        (
+            ['type = "webhook"', 'url = "https://hooks.test/dns"'],
+            Webhook("https://hooks.test/dns"),
+            "hooks.test",
+        ),
+        (['type = "chat"', 'url = "env:CHAT"'], Chat("tgram://T0K3N/1"), "tgram"),
+        (['type = "script"', 'argv = ["/bin/page", "T0K3N"]'], Script(("/bin/page", "T0K3N")), "/bin/page"),
+        (
+            ['type = "mail"', 'server = "mail.test:2525"', 'sender = "a@b.test"', 'to = "c@d.test"'],
+            Mail("mail.test", 2525, "starttls", "a@b.test", ("c@d.test",)),
+            "c@d.test",
+        ),
+    ],
+)
+def test_destination_is_shown_without_secrets(lines, channel, address) -> None:
+    receiver = notifier_settings(accepted(notify(*lines)), {"CHAT": "tgram://T0K3N/1"}).receivers["ops"]
+    assert receiver.channel == channel
+    assert receiver.address == address
 
 
 @pytest.mark.parametrize(

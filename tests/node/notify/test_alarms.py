@@ -57,7 +57,12 @@ class Nodes:
         self.settings = NotifierSettings("prod", receivers)
         self.running: dict[str, tuple[ProblemTracker, Alarms]] = {}
         self.has_quorum = True
+        self.has_log = True
+        self.halted: set[str] = set()
+        """Nodes that report only their own problems."""
         self.cannot_send: set[str] = set()
+        self.errors: dict[str, NotificationError] = {}
+        """What the receivers answer to the notifications of a problem, by its code."""
         self.without_receivers: set[str] = set()
         """Nodes that cannot read the secrets of the receivers."""
         self.received: list[dict[str, Any]] = []
@@ -82,14 +87,17 @@ class Nodes:
     async def _send(self, receiver: Receiver, notifications: Sequence[Notification], node: str) -> str:
         if node in self.cannot_send:
             raise NotificationError("the receiver cannot be reached")
+        if error := self.errors.get(notifications[0].event.data["code"]):
+            raise error
         self.received += [sent.body() | {"to": receiver.name, "by": node} for sent in notifications]
         self.notifications += notifications
         self.message_sizes.append(len(notifications))
         return "HTTP 200"
 
     async def _record(self, report: ReportNode | ReportProblem) -> bool:
-        self.recorded.append(report.detail)
-        return True
+        if self.has_log:
+            self.recorded.append(report.detail)
+        return self.has_log
 
     def run(self, rounds: int, *problems: SeenProblem, seen_by: str = "") -> list[tuple[str, str, str]]:
         """Let all nodes, or one, see these problems; return sender, event and subject of new notifications."""
@@ -100,7 +108,9 @@ class Nodes:
                 for rank, (name, (tracker, alarms)) in enumerate(self.running.items()):
                     tracker.update(problems if seen_by in ("", name) else ())
                     peers = {peer: json.loads(text) for peer, text in shared.items() if peer != name}
-                    alarms.update(ClusterView(rank, self.has_quorum, peers, services={"www.example.org"}))
+                    is_halted = name in self.halted
+                    view = ClusterView(rank, self.has_quorum, peers, is_halted, services={"www.example.org"})
+                    alarms.update(view)
                 await asyncio.gather(*(asyncio.all_tasks() - {asyncio.current_task()}))
 
         before = len(self.received)
@@ -121,13 +131,23 @@ def test_one_node_notifies_of_beginning_and_end() -> None:
     assert logged == ["problem.started"] * 3 + ["problem.ended"] * 3
 
 
-def test_people_get_one_message_for_a_problem_of_several_nodes() -> None:
+@pytest.mark.parametrize(
+    ("channel", "sizes"),
+    [
+        (Chat("ntfy://chat.example.net/dns"), [2, 1, 2, 1]),
+        (Chat("pagerduty://key@key"), [1] * 6),
+        (HOOK, [1] * 6),
+    ],
+)
+def test_only_people_get_one_message_for_a_problem_of_several_nodes(
+    channel: Chat | Webhook, sizes: list[int]
+) -> None:
     nodes = Nodes()
-    nodes.settings = NotifierSettings("prod", {"team": Receiver("team", Chat("ntfy://chat.example.net/dns"))})
+    nodes.settings = NotifierSettings("prod", {"team": Receiver("team", channel)})
     problems = (SLOW, SeenProblem("answers_slow", "ns3", "warning", "ns3 is slow"), down("ns4"))
     nodes.run(LONG, *problems)
     nodes.run(LONG)
-    assert nodes.message_sizes == [2, 1, 2, 1]
+    assert nodes.message_sizes == sizes
 
 
 def test_elections_and_a_rolling_restart_notify_nobody() -> None:
@@ -375,7 +395,9 @@ def test_filters_of_receivers() -> None:
         hosts=Subscription(events=("node.*",)),
         web=Subscription(services=("*.example.org",)),
     )
-    nodes.run(LONG, SLOW, down("ns4"), SeenProblem("undecided", "www.example.org", "warning", "no majority"))
+    of_service = SeenProblem("undecided", "www.example.org", "warning", "no majority")
+    of_zone = SeenProblem("signatures_end", "lab.example.org", "warning", "in a week")
+    nodes.run(LONG, SLOW, down("ns4"), of_service, of_zone)
     assert sorted((body["to"], body["data"]["code"]) for body in nodes.received) == [
         ("hosts", "node_unreachable"),
         ("web", "undecided"),
@@ -408,33 +430,81 @@ def test_thousands_of_problems_are_a_few_notifications() -> None:
     assert nodes.run(10, *problems[1:]) == [("ns1", "problem.ended", "signatures_end z0.test")]
 
 
-def test_alarm_that_ends_behind_a_slow_one_is_not_sent_as_begun() -> None:
-    sent: list[tuple[str, str]] = []
+def test_problems_that_begin_one_by_one_are_limited_too() -> None:
+    nodes = Nodes()
+    problems = [SeenProblem("signatures_end", f"z{number}.test", "critical", "soon") for number in range(15)]
+    for count in range(len(problems)):
+        nodes.run(1, *problems[:count])
+    nodes.run(10, *problems)
+    subjects = [problem.subject for problem in problems[:SUBJECTS_MAX]] + ["others"]
+    assert [body["subject"].split()[-1] for body in nodes.received] == subjects
+
+
+@pytest.mark.parametrize("severities", [("warning", "critical"), ("critical", "warning")])
+def test_worst_of_two_reports_of_a_problem_counts(severities: tuple[Any, ...]) -> None:
+    problems = [SeenProblem("signatures_end", "example.org", severity, "soon") for severity in severities]
+    sent = Nodes(pager=Subscription(severity="critical")).run(LONG, *problems)
+    assert sent == [("ns1", "problem.started", "signatures_end example.org")]
+
+
+@pytest.mark.parametrize(
+    ("change", "sent_next", "recorded_next"),
+    [
+        ("nothing", ["node.down ns5"], ["ns5 is unreachable"]),
+        ("problem ends", ["node.up ns5"], []),
+        ("another node sends", [], []),
+        ("receiver is deleted", [], ["ns5 is unreachable"]),
+    ],
+)
+def test_alarm_that_waits_behind_a_slow_one_is_sent_only_if_it_is_still_due(
+    change: str, sent_next: list[str], recorded_next: list[str]
+) -> None:
+    sent: list[str] = []
+    recorded: list[str] = []
+    receivers = {"ops": Receiver("ops", HOOK)}
+    peers: dict[str, object] = {}
+    problems = [down("ns4"), down("ns5")]
+    is_accepted = asyncio.Event()
+
+    async def send(_receiver: Receiver, notifications: Sequence[Notification], _node: str) -> str:
+        await is_accepted.wait()
+        sent.append(f"{notifications[0].name} {notifications[0].event.subject}")
+        return "HTTP 200"
+
+    async def record(report: ReportNode | ReportProblem) -> bool:
+        await is_accepted.wait()
+        recorded.append(report.detail)
+        return True
+
+    tracker = ProblemTracker()
+    settings = NotifierSettings("prod", receivers)
+    alarms = Alarms("ns1", tracker, lambda: settings, send, record, itertools.count(1_000).__next__)
+
+    async def run_rounds() -> None:
+        for _ in range(LONG):
+            tracker.update(problems)
+            alarms.update(ClusterView(0, True, peers))
+            await asyncio.sleep(0)
 
     async def main() -> None:
-        is_accepted = asyncio.Event()
-        tracker = ProblemTracker()
-        settings = NotifierSettings("prod", {"ops": Receiver("ops", HOOK)})
-
-        async def send(_receiver: Receiver, notifications: Sequence[Notification], _node: str) -> str:
-            await is_accepted.wait()
-            sent.append((notifications[0].name, notifications[0].event.data["code"]))
-            return "HTTP 200"
-
-        async def run(*problems: SeenProblem) -> None:
-            for _ in range(LONG):
-                tracker.update(problems)
-                alarms.update(ClusterView(0, True, {}))
-                await asyncio.sleep(0)
-
-        alarms = Alarms("ns1", tracker, lambda: settings, send, None, itertools.count(1_000).__next__)
-        await run(NO_QUORUM, SLOW)
-        await run(NO_QUORUM)
+        await run_rounds()
+        if change == "problem ends":
+            problems.pop()
+        elif change == "another node sends":
+            peers["ns2"] = [
+                alarm | {"delivered": ["ops", ""]} for alarm in alarms.shared()
+            ]  # "" is the event list
+        elif change == "receiver is deleted":
+            receivers.clear()
+        await run_rounds()
         is_accepted.set()
-        await run(NO_QUORUM)
+        await run_rounds()
 
-    asyncio.run(main())
-    assert sent == [("quorum.lost", "no_quorum"), ("problem.ended", "answers_slow")]
+    with capture_logs() as lines:
+        asyncio.run(main())
+    assert sent == ["node.down ns4", *sent_next]
+    assert recorded == ["ns4 is unreachable", *recorded_next]
+    assert [line for line in lines if line["log_level"] == "error"] == []
 
 
 @pytest.mark.parametrize("code", ["ds_mismatch", "name_server_dead"])
@@ -548,3 +618,116 @@ def test_unknown_status_is_not_resolved_by_the_loss_of_the_node() -> None:
     nodes = Nodes()
     nodes.run(LONG, SeenProblem("node_status_unknown", "ns4", "warning", "the status of ns4 is unknown"))
     assert nodes.run(LONG, down("ns4")) == [("ns1", "node.down", "ns4")]
+
+
+def test_problem_that_lasts_for_hours_is_retried_and_then_sent_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    hour = 10
+    monkeypatch.setattr("node.notify.alarms.ENDED_ROUNDS", hour)
+    nodes = Nodes()
+    del nodes.running["ns2"], nodes.running["ns3"]
+    nodes.cannot_send = {"ns1"}
+    nodes.run(2 * hour, SLOW)
+    nodes.cannot_send = set()
+    assert nodes.run(10 * hour, SLOW) == [("ns1", "problem.started", "answers_slow ns2")]
+
+
+@pytest.mark.parametrize("gap", ["solved", "solved, but its end is not sent", "restart"])
+def test_warning_that_is_raised_again_wakes_nobody(gap: str, tmp_path: Path) -> None:
+    nodes = Nodes(tmp_path, ops=Subscription(), pager=Subscription(severity="critical"))
+    del nodes.running["ns2"], nodes.running["ns3"]
+    nodes.run(LONG, SLOW)
+    if gap == "restart":
+        nodes.start("ns1")
+    else:
+        nodes.cannot_send = set() if gap == "solved" else {"ns1"}
+        nodes.run(5)
+        nodes.run(5, SLOW)
+        nodes.cannot_send = set()
+    nodes.run(LONG, SLOW)
+    assert [body["to"] for body in nodes.received if body["phase"] == "problem"] == ["ops", "ops"]
+
+
+def test_node_that_has_just_started_ends_no_alarm() -> None:
+    """It has yet to run the check that finds the problem."""
+    nodes = Nodes()
+    nodes.run(LONG, SLOW, seen_by="ns1")
+    nodes.start("ns1")
+    assert nodes.run(START_ROUNDS - 1) + nodes.run(LONG, SLOW, seen_by="ns1") == []
+
+
+@pytest.mark.parametrize("restarted", [("ns1",), ("ns1", "ns3")])
+def test_restart_does_not_end_the_problem_of_a_node_that_stays_down(
+    restarted: tuple[str, ...], tmp_path: Path
+) -> None:
+    nodes = Nodes(tmp_path)
+    nodes.run(LONG, SLOW)
+    del nodes.running["ns2"]
+    for name in restarted:
+        nodes.start(name)
+    assert nodes.run(LONG, down("ns2")) == [("ns1", "node.down", "ns2")]
+
+
+@pytest.mark.parametrize(
+    ("is_solved_before", "restarted"), [(False, ""), (False, "ns1"), (True, "ns1"), (True, "ns3")]
+)
+def test_end_is_sent_without_a_quorum(is_solved_before: bool, restarted: str, tmp_path: Path) -> None:
+    nodes = Nodes(tmp_path)
+    nodes.run(LONG, SLOW)
+    if is_solved_before:
+        nodes.cannot_send = set(nodes.running)
+        nodes.run(5)
+        nodes.cannot_send = set()
+    nodes.has_quorum = False
+    if restarted:
+        nodes.running.clear()
+        nodes.start(restarted)
+    assert nodes.run(LONG) == [(restarted or "ns1", "problem.ended", "answers_slow ns2")]
+
+
+def test_halted_node_does_not_repeat_what_the_leader_has_sent_about_it() -> None:
+    nodes = Nodes()
+    nodes.halted = {"ns2"}
+    assert nodes.run(LONG, HALTED) == [("ns1", "problem.started", "node_halted ns2")]
+
+
+def test_halted_node_that_restarts_ends_no_alarm_of_another_node(tmp_path: Path) -> None:
+    nodes = Nodes(tmp_path)
+    nodes.run(LONG, SLOW, seen_by="ns1")
+    nodes.halted = {"ns3"}
+    nodes.start("ns3")
+    assert nodes.run(2 * LONG, SLOW, seen_by="ns1") == []
+
+
+@pytest.mark.parametrize(("is_permanent", "events"), [(True, ["problem.started"]), (False, [])])
+def test_only_a_rejected_alarm_is_overtaken(is_permanent: bool, events: list[str]) -> None:
+    nodes = Nodes()
+    del nodes.running["ns2"], nodes.running["ns3"]
+    nodes.errors["no_quorum"] = NotificationError("no", is_permanent=is_permanent)
+    assert [event for _, event, _ in nodes.run(LONG, NO_QUORUM, SLOW)] == events
+
+
+def test_deleting_a_failing_receiver_ends_its_problem() -> None:
+    nodes = Nodes()
+    nodes.cannot_send = set(nodes.running)
+    nodes.run(LONG, SLOW)
+    nodes.settings = NotifierSettings("prod")
+    nodes.run(1, SLOW)
+    assert faults.present() == []
+
+
+def test_only_the_others_hear_that_a_receiver_is_failing() -> None:
+    nodes = Nodes(ops=Subscription(), team=Subscription())
+    nodes.run(LONG, SeenProblem("receiver_failing", "ops", "warning", "notifications to ops are failing"))
+    nodes.run(LONG)
+    assert [body["to"] for body in nodes.received] == ["team", "team"]
+
+
+def test_end_is_recorded_when_the_cluster_can_store_it() -> None:
+    nodes = Nodes()
+    del nodes.running["ns2"], nodes.running["ns3"]
+    nodes.run(LONG, SLOW)
+    nodes.has_log = False
+    nodes.run(LONG)
+    nodes.has_log = True
+    nodes.run(LONG)
+    assert nodes.recorded == ["ns2 is slow"]

@@ -5,10 +5,12 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
+from node.notify.grouping import group_events, message_size
 from node.notify.schedule import assignment_order
 from node.notify.settings import Chat, Receiver, Subscription
 from node.state.model.command import ClearVotes, PutService
 from node.state.notification import NotificationError
+from node.state.state import Event
 from node.zone.name import from_text
 from tests.node.notify.world import HOOK, MAIL, World
 from tests.support.push.memory_target import NODES, Log, run_virtually, service, until
@@ -83,6 +85,17 @@ def test_services_that_lose_the_same_server_share_a_line(seconds: float) -> None
     """A short outage is reported, too."""
     names = "api.example.org, www.example.org"
     assert run_outage(CHAT, A, seconds=seconds).messages == [[f"{names}: {A} is down"], [f"{names}: {A} is up"]]
+
+
+def test_each_service_that_is_down_has_its_own_line() -> None:
+    events = [Event(7, 0, 0, "service.down", name, {"service": name}) for name in ("api.test.", "www.test.")]
+    assert [notification.event for notification in group_events("prod", events)] == events
+
+
+def test_each_change_has_its_own_chat_message() -> None:
+    """A message names the author and the reason of only its first event."""
+    events = [Event(7, 0, 0, "zone.changed", "example.org.", actor=actor) for actor in ("alice", "bob")]
+    assert message_size(CHAT, events) == 1
 
 
 def test_total_outage_is_one_critical_message() -> None:

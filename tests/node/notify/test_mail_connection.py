@@ -85,7 +85,10 @@ class SmtpNetwork:
     def run(self, scenario: Callable[[], Awaitable[object]]) -> None:
         """Run a scenario, and wait until the client has closed all connections."""
 
+        errors: list[str] = []
+
         async def main() -> None:
+            asyncio.get_running_loop().set_exception_handler(lambda _, error: errors.append(error["message"]))
             async with asyncio.timeout(2 * WAIT_S), self._serving():
                 await scenario()
                 for peer in self._peers.values():
@@ -93,6 +96,8 @@ class SmtpNetwork:
                         await peer.disconnected.wait()
 
         uvloop.run(main())
+        # A node would report an internal error. The servers may have errors of their own, such as a failed handshake.
+        assert [error for error in errors if "_close_client" in error] == []
 
     @contextlib.asynccontextmanager
     async def _serving(self) -> AsyncIterator[None]:

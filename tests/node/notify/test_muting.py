@@ -169,6 +169,7 @@ def test_one_failed_push_alerts_nobody() -> None:
         ("vote.cast", {"maintenance": "yes"}, False),
         ("vote.withdrawn", {"maintenance": "yes"}, False),
         ("service.down", {"cause": "maintenance_ended"}, True),
+        ("service.fail_open_started", {}, True),
         ("service.up", {}, True),  # its beginning is no longer known
         *((sent_as_alarm, {}, False) for sent_as_alarm in ("node.down", "node.up", "problem.ended")),
     ],
@@ -187,3 +188,32 @@ def test_events_stay_muted_while_they_age_and_after_a_restore() -> None:
         state = State(older_events=Map({number: down}), events=Map({number + 1: up}), events_next=number + 2)
         assert muted.find_reason(state, number) == "maintenance"
         assert muted.find_reason(state, number + 1) == "maintenance"
+
+
+def test_muted_events_are_forgotten_with_the_events() -> None:
+    vote = Event(1, 0, 0, "vote.cast", "www", {"maintenance": "yes"})
+    muted = MutedEvents()
+    for number in range(10):
+        state = State(events=Map({number: vote}), events_next=number + 1)
+        assert muted.find_reason(state, number) == "maintenance"
+    assert muted.find_reason(state, 0) is None
+
+
+def test_flood_of_events_does_not_make_an_old_one_a_repetition_of_itself() -> None:
+    failed = Event(1, 0, 0, "notification.failed", "other")
+    change = Event(2, 0, 0, "zone.changed", "example.org")
+    muted = MutedEvents()
+    assert muted.find_reason(State(events=Map({0: failed}), events_next=1), 0) is None
+
+    flooded = State(older_events=Map({0: failed}), events=Map({20_000: change}), events_next=20_001)
+    assert muted.find_reason(flooded, 0) is None
+
+
+def test_people_hear_when_an_outage_of_ipv4_becomes_total() -> None:
+    ipv6 = "2001:db8::1"
+    log = Log(PutService(service(A, ipv6, fail_open=FailOpen(0))))
+    log.vote(ipv6, up=True)
+    log.vote(A, up=False)
+    log.vote(ipv6, up=False)
+
+    assert sent_names(log, MAIL, MutedEvents()) == ["endpoint.down", "service.down"] * 2

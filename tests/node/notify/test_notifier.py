@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from immutables import Map
@@ -12,13 +13,13 @@ from node.health.check import Check
 from node.health.service import Endpoint, Service
 from node.notify.mail import PartlyAcceptedError
 from node.notify.muting import MutedEvents
-from node.notify.notifier import Notifier
+from node.notify.notifier import Notifier, send
 from node.notify.schedule import assignment_order
-from node.notify.settings import Chat, NotifierSettings, Receiver, Subscription, Webhook
+from node.notify.settings import Chat, NotifierSettings, Receiver, Script, Subscription, Webhook
 from node.state.apply.notification_progress import RECEIVERS_MAX
 from node.state.model.command import CastVotes, ChangeZone, Command, HealthVote, PutService, PutZone
 from node.state.model.command_types import PutRRset, ReportNotification, SetMaintenance
-from node.state.notification import NotificationError, has_lost_alert, local_event
+from node.state.notification import Notification, NotificationError, has_lost_alert, local_event
 from node.state.state import State
 from node.util.faults import faults
 from node.zone.name import from_text
@@ -234,6 +235,30 @@ def test_test_fails_if_a_recipient_is_rejected() -> None:
         run_virtually(world.notifiers[FIRST].test("mail", "a test"))
 
 
+def test_unknown_receiver_gets_no_test() -> None:
+    world = World()
+    assert run_virtually(world.notifiers[FIRST].test("nobody", "a test")) is None
+    assert world.attempts == []
+
+
+@pytest.mark.parametrize(
+    ("channel", "sender"),
+    [
+        (MAIL.channel, "send_mail"),
+        (Chat("ntfy://chat.test/dns"), "send_chat"),
+        (HOOK.channel, "send_webhook"),
+        (Script(("/bin/page",)), "run_script"),
+    ],
+)
+def test_each_type_of_receiver_has_its_protocol(
+    monkeypatch: pytest.MonkeyPatch, channel: Any, sender: str
+) -> None:
+    for name in ("send_mail", "send_chat", "send_webhook", "run_script"):
+        monkeypatch.setattr(f"node.notify.notifier.{name}", AsyncMock(return_value=name))
+    notification = Notification("prod", local_event("quorum.lost", 1, 1, "cluster", "key"))
+    assert run_virtually(send(Receiver("ops", channel), [notification], "ns1")) == sender
+
+
 def test_old_notifications_are_abandoned() -> None:
     """A failure writes one log entry per attempt."""
     world = World(give_up_s=7200.0)
@@ -305,8 +330,10 @@ def test_lost_report_is_repeated_without_notification() -> None:
         world.without_log = set()
         await until(lambda: world.log.state.receivers["ops"].delivered == 1, "known")
 
-    run_notifiers(world, scenario)
+    with capture_logs() as lines:
+        run_notifiers(world, scenario)
     assert len(world.accepted) == 1
+    assert [line for line in lines if line["log_level"] == "error"] == []
 
 
 def test_notification_without_report_is_repeated_with_same_key() -> None:
@@ -450,9 +477,10 @@ def test_reload_of_receivers() -> None:
     assert len(world.accepted) == 1
 
 
-def test_unsupported_service_is_a_problem_until_it_is_corrected() -> None:
+@pytest.mark.parametrize("channel", [Chat("ntfy://chat.test/ann/bob"), HOOK.channel, MAIL.channel])
+def test_unsupported_service_is_a_problem_until_it_is_corrected(channel: Any) -> None:
     world = World(Receiver("ops", Chat("opsgenie://0123456789abcdef")))
-    corrected = Receiver("ops", Chat("ntfy://chat.test/ann/bob"))
+    corrected = Receiver("ops", channel)
 
     async def main() -> None:
         async with world.running(FIRST):
@@ -493,13 +521,13 @@ def test_node_that_catches_up_does_not_send_what_others_have_sent() -> None:
         async def propose(command: Command) -> Outcome:
             return Committed(world.log.state.index + 1, world.log.do(command).result)
 
-        async def send(_receiver: Receiver, notifications: Any, _node: str) -> str:
+        async def note_sent(_receiver: Receiver, notifications: Any, _node: str) -> str:
             sent.extend(notifications)
             return "HTTP 200"
 
         await asyncio.sleep(1)
         restarted = Notifier(
-            FIRST, lambda: states[-1], propose, catch_up, lambda: NODES, world.settings, send=send
+            FIRST, lambda: states[-1], propose, catch_up, lambda: NODES, world.settings, send=note_sent
         )
         await restarted.start()
         await asyncio.sleep(30)

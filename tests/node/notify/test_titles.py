@@ -142,6 +142,20 @@ def test_mail_links_to_a_node_that_is_still_reachable() -> None:
     assert mail.get_content().splitlines()[-1] == "https://two/open?page=/services/www.example.org"
 
 
+@pytest.mark.parametrize(
+    ("event", "page"),
+    [
+        (Event(7, 0, 0, "zone.expired", "example.org."), "/activity%3Fat%3D7"),
+        (Event(7, 0, 0, "service.up", "deleted.test.", {"service": "deleted.test."}), "/activity%3Fat%3D7"),
+        (local_event("quorum.lost", 7, 0, "cluster", "key"), "/nodes"),
+        (local_event("problem.started", 7, 0, "node_halted ns3", "key"), "/nodes"),
+        (local_event("problem.started", 7, 0, "push_failing knot", "key"), "/"),
+    ],
+)
+def test_message_links_to_the_page_of_its_event(event: Event, page: str) -> None:
+    assert make_link({"ns1": "https://one"}, {"ns1"}, Log().state, event) == f"https://one/open?page={page}"
+
+
 def test_title_of_a_test_does_not_name_the_receiver() -> None:
     event = local_event("notification.test", 1, 1, "night", "key", detail="Test notification from ns1")
     assert Notification("prod", event).title == "Test notification from ns1"

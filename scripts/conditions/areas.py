@@ -61,6 +61,6 @@ AREAS = {
         "node/zone/dnssec node/cluster/signing_tasks.py",
         "tests/node/zone/dnssec tests/node/state/test_sign*.py tests/node/cluster/test_sign*.py "
         "tests/node/api/test_dnssec.py tests/node/api/test_signed_zones.py tests/node/api/test_other_signer.py "
-        "tests/node/api/test_imported_keys.py",
+        "tests/node/api/test_imported_keys.py tests/node/api/test_join.py",
     ),
 }

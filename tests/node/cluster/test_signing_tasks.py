@@ -1,26 +1,29 @@
 """The leader signs zones, renews signatures and follows the DS."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import count
 
 import pytest
+from structlog.testing import capture_logs
 
 from node.cluster.parent_ds import DsUnknown, ParentDs
 from node.cluster.signing_tasks import BUSY_NAMES_MAX, DAY_S, DS_QUERIES_PER_PARENT_MAX, SigningTasks
 from node.config.schema import ZoneDnssecTable
 from node.state.apply.signing import SIGNED_NAMES_MAX, signing_work
 from node.state.machine import apply_entry
-from node.state.model.command import ChangeZone, Command, Entry, Member, PutZone, Seed
+from node.state.model.command import ChangeZone, Command, DeleteZone, Entry, Member, PutZone, Seed
 from node.state.model.command_types import KeepSignatures, NoteDs, PutRRset, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, State, ZoneSigning
+from node.util.faults import faults
 from node.zone.dnssec.key_algorithms import ED25519
 from node.zone.dnssec.keys import Keyring
 from node.zone.name import Name, from_text
 from node.zone.rrset import DS, NS, RRSIG, A, make_rrset
 from raft.consensus.clocks import ClockStatus
 from raft.formats import FORMAT
-from raft.proposal import Committed, Outcome
+from raft.proposal import Committed, NotCommitted, Outcome
 from raft.status import RaftStatus
 from tests.support.cluster.fake_log import LEADER
 from tests.support.probe.virtual_time import run_virtually
@@ -47,6 +50,8 @@ class Scene:
     """Parts of a zone that were signed since the leader waited for its answer table."""
     problem: str = ""
     keyring: Keyring = KEYRING
+    refusals: int = 0
+    """How many of the next proposals are not committed."""
 
     def __post_init__(self) -> None:
         self.do(Seed((Member("ns1"),), (PutZone(ZONE, SETTINGS),), ()))
@@ -75,6 +80,9 @@ class Scene:
         self.proposed.append(command)
         self.unanswered += isinstance(command, KeepSignatures) and bool(command.names)
         assert self.unanswered <= 1, "other writes would wait for all these parts"
+        if self.refusals:
+            self.refusals -= 1
+            return NotCommitted("busy", "too many changes are waiting for a majority")
         return Committed(self.state.index, self.do(command))
 
     async def wait_answered(self, timeout_s: float, index: int | None) -> bool:
@@ -422,3 +430,162 @@ def test_unsigning_waits_for_the_key_if_there_was_a_ds(had_ds: bool, wait_s: int
     scene.ds = frozenset()
     scene.run(DAY_S)
     assert scene.state.signing[ZONE].next_s == scene.now_s + wait_s
+
+
+def test_days_with_the_ds_do_not_lengthen_the_wait_after_its_removal() -> None:
+    scene = Scene()
+    scene.ds = frozenset({scene.sign().ds_key.ds(ZONE)})
+    scene.run(DAY_S)
+    scene.do(UnsignZone(ZONE, scene.now_s))
+    scene.run(DAY_S)
+    scene.ds = frozenset()
+    scene.run(DAY_S)
+    assert scene.state.signing[ZONE].next_s == scene.now_s + 7_200
+
+
+def test_zone_below_another_of_the_cluster_can_be_unsigned() -> None:
+    """The leader reads in the parent zone that the DS is gone."""
+    scene = Scene()
+    scene.sign()
+    child = from_text("sub.example.org")
+    scene.do(PutZone(child, SETTINGS))
+    scene.do(SignZone(child, KEYRING.new_key(child), scene.now_s))
+    scene.run(DAY_S)
+    scene.do(UnsignZone(child, scene.now_s))
+    with capture_logs() as logs:
+        scene.run()
+    assert "signing_task.failed" not in [log["event"] for log in logs]
+    for _ in range(4):
+        scene.run(DAY_S)
+    assert child not in scene.state.signing
+
+
+@pytest.mark.parametrize(
+    "role",
+    [replace(LEADER, role="follower"), replace(LEADER, has_quorum=False), replace(LEADER, ready=False)],
+    ids=["follower", "no quorum", "not ready"],
+)
+def test_only_a_leader_with_the_current_state_signs_a_configured_zone(role: RaftStatus) -> None:
+    assert Scene({ZONE: ZoneDnssecTable()}, role=role).run() == []
+
+
+def test_configured_zone_that_does_not_exist_keeps_no_other_from_being_signed() -> None:
+    scene = Scene({from_text("deleted.example"): ZoneDnssecTable(), ZONE: ZoneDnssecTable()})
+    scene.run()
+    assert list(scene.state.signing) == [ZONE]
+
+
+def test_refused_signing_is_reported_and_tried_again_after_a_minute() -> None:
+    scene = Scene({ZONE: ZoneDnssecTable()}, refusals=1)
+    assert scene.run() == [SignZone]
+    assert [fault.code for fault in faults.present()] == ["zone_not_signed"]
+    assert scene.run(59) == []
+    assert SignZone in scene.run(1)
+    assert faults.present() == []
+
+
+def test_refused_step_of_a_roll_over_is_tried_again_after_a_minute() -> None:
+    scene = Scene(ds=None)
+    scene.sign()
+    scene.run(DAY_S)
+    scene.do(RollKey(ZONE, KEYRING.new_key(ZONE), scene.now_s))
+    scene.run()
+    step = scene.state.signing[ZONE].step
+    scene.refusals = 1
+    assert scene.run(DAY_S) == [KeepSignatures]
+    assert scene.run(59) == []
+    scene.run(1)
+    assert scene.state.signing[ZONE].step != step
+
+
+def test_names_of_a_refused_part_are_signed_later() -> None:
+    scene = Scene(refusals=1)
+    scene.do(ChangeZone(ZONE, many(SIGNED_NAMES_MAX + 1)))
+    scene.sign()
+    scene.run()
+    assert scene.state.signing[ZONE].step == "signing"
+    scene.run(60)
+    assert scene.state.signing[ZONE].step == "signed"
+    assert all(scene.state.zones[ZONE].get(put.rrset.name, RRSIG) for put in many(SIGNED_NAMES_MAX + 1))
+
+
+def test_signatures_are_renewed_in_a_zone_with_a_thousand_names_that_need_none() -> None:
+    """The search pauses after so many names."""
+    scene = Scene()
+    scene.sign()
+    child = from_text("sub.example.org")
+    glue = [make_rrset(from_text(f"h{number}", child), A, 60, [bytes(4)]) for number in range(1_000)]
+    scene.do(ChangeZone(ZONE, (PutRRset(make_rrset(child, NS, 60, [glue[0].name])),)))
+    for start in range(0, len(glue), 250):
+        assert isinstance(scene.do(ChangeZone(ZONE, tuple(map(PutRRset, glue[start : start + 250])))), Accepted)
+    scene.run(20 * DAY_S)
+    assert scene.state.signing[ZONE].valid_until_s >= scene.now_s + 10 * DAY_S
+
+
+def test_leader_whose_time_becomes_disputed_while_it_waits_proposes_nothing() -> None:
+    """Its time would decide when signatures end, and when an old key goes."""
+    disputed = replace(LEADER, clock=ClockStatus(is_agreed=False, is_disputed=True))
+
+    class ClockJump(Scene):
+        async def wait_answered(self, timeout_s: float, index: int | None) -> bool:
+            self.role = disputed
+            return True
+
+        async def find_ds(self, zone: Name, servers: Sequence[str]) -> ParentDs:
+            self.role = disputed
+            return ParentDs()
+
+    scene = ClockJump()
+    scene.sign()
+    scene.now_s += 20 * DAY_S
+    for work in (scene.tasks.sign_once, scene.tasks.check_ds_once):
+        scene.role = LEADER
+        asyncio.run(work())
+        assert scene.proposed == []
+
+
+@pytest.mark.parametrize("work", [SigningTasks.sign_once, SigningTasks.check_ds_once])
+def test_zones_that_go_while_the_leader_waits_cause_no_internal_error(
+    work: Callable[[SigningTasks], Coroutine[None, None, bool]],
+) -> None:
+    zones = [from_text("a.example"), from_text("b.example")]
+
+    class Deletion(Scene):
+        def delete_zones(self) -> None:
+            for zone in zones:
+                self.do(DeleteZone(zone))
+
+        async def propose(self, command: Command, *, actor: str = "", reason: str = "") -> Outcome:
+            outcome = await super().propose(command)
+            self.delete_zones()
+            return outcome
+
+        async def find_ds(self, zone: Name, servers: Sequence[str]) -> ParentDs:
+            self.delete_zones()
+            return ParentDs()
+
+    scene = Deletion()
+    for zone in zones:
+        scene.do(PutZone(zone, SETTINGS))
+        scene.do(SignZone(zone, KEYRING.new_key(zone), NOW_S))
+    with capture_logs() as logs:
+        asyncio.run(work(scene.tasks))
+    assert not scene.state.signing
+    assert "signing_task.failed" not in [log["event"] for log in logs]
+
+
+def test_idle_tasks_run_once_a_second() -> None:
+    rounds = count()
+
+    class CountedScene(Scene):
+        def status(self) -> RaftStatus:
+            if next(rounds) > 100:
+                pytest.fail("the tasks do not pause")
+            return LEADER
+
+    async def main() -> None:
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(CountedScene().tasks.run(), 9.5)
+
+    run_virtually(main)
+    assert next(rounds) == 2 * 10  # one task signs, and one looks for DS records

@@ -9,10 +9,11 @@ from pathlib import Path
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from node.zone.dnssec.key_algorithms import ED25519, P256
 from node.zone.dnssec.signatures import SignatureCheck
-from node.zone.dnssec.signer import RENEWAL_S, VALIDITY_S
+from node.zone.dnssec.signer import RENEWAL_S, VALIDITY_S, read_parameters
 from node.zone.files.zone_file import iter_lines
 from node.zone.name import Name, from_text
 from node.zone.rrset import (
@@ -20,12 +21,16 @@ from node.zone.rrset import (
     DS,
     MX,
     NS,
+    NSEC,
+    NSEC3,
+    NSEC3PARAM,
     RRSIG,
     TXT,
     A,
+    RRset,
     type_from_text,
 )
-from node.zone.zone import Replacement, Zone, new_zone
+from node.zone.zone import Replacement, Zone, new_zone, with_served_rrsets
 from tests.support.zone.signer import APEX, RDATAS, TIME_S, replacement, rrset, zone_and_signer
 
 NAMES = [
@@ -105,6 +110,73 @@ def test_new_data_gives_the_zone_signed_from_scratch(is_hashed: bool) -> None:
         scratch = unsigned(after)
         scratch = signer.with_changes(scratch, [], 3, serial=after.serial, renewed=list(scratch.nodes))
         assert list(after.iter_rrsets()) == list(scratch.iter_rrsets())
+
+
+@pytest.mark.parametrize("is_hashed", [False, True])
+@pytest.mark.parametrize(("label", "type_"), [("b", NS), ("b", DNAME), ("p.q.r", A)])
+def test_disabled_rrset_is_signed_like_a_deleted_one(label: str, type_: int, is_hashed: bool) -> None:
+    """It hides no name below it, and keeps no empty non-terminal above it."""
+    zone, signer = zone_and_signer(is_hashed=is_hashed)
+    name = from_text(label, APEX)
+    enabled = rrset(name, type_, RDATAS[type_])
+    host = replacement(from_text("x.b", APEX), A, is_put=True)
+    zone = signer.with_changes(zone, [Replacement(name, type_, enabled), host], 2)
+    disabled = signer.with_changes(zone, [Replacement(name, type_, replace(enabled, disabled=True))], 3)
+    deleted = signer.with_changes(zone, [Replacement(name, type_, None)], 3)
+    assert [each for each in disabled.iter_rrsets() if not each.disabled] == list(deleted.iter_rrsets())
+
+
+@pytest.mark.parametrize(("is_hashed", "types"), [(False, b"\0\6\0\0\0\0\0\3"), (True, b"")])
+def test_name_that_is_kept_without_records_is_proven_to_exist(is_hashed: bool, types: bytes) -> None:
+    """A service without addresses gets NODATA. Its NSEC lists only RRSIG and NSEC, and its NSEC3 nothing."""
+    zone, signer = zone_and_signer(is_hashed=is_hashed)
+    name = from_text("shop", APEX)
+    assert signer.find_denial(zone, name) is None
+    denial = signer.find_denial(signer.with_served_rrsets(zone, [], [name]), name)
+    assert denial is not None
+    next_end = 26 if is_hashed else len(APEX)
+    assert denial.rdatas[0][next_end:] == types
+
+
+@pytest.mark.parametrize(
+    ("types", "has_opt_out", "is_error"),
+    [
+        ((A,), False, True),
+        ((A,), True, True),
+        ((NS,), False, True),
+        ((NS,), True, False),
+        ((NS, DS), True, True),
+    ],
+)
+def test_only_an_unsigned_delegation_may_lack_its_nsec3(
+    types: tuple[int, ...], has_opt_out: bool, is_error: bool
+) -> None:
+    """With opt-out, so may the empty non-terminal above it (RFC 5155 section 7.1)."""
+    zone, signer = zone_and_signer(is_hashed=True)
+    denial = signer.find_denial(zone, APEX)
+    assert denial is not None
+    denial = replace(denial, rdatas=(bytes((1, has_opt_out)) + denial.rdatas[0][2:],))
+    changes = [Replacement(denial.name, NSEC3, denial), Replacement(denial.name, RRSIG, signer.sign(denial))]
+    changes += [replacement(from_text("x.b", APEX), type_, is_put=True) for type_ in types]
+    found = findings(with_served_rrsets(zone, changes))
+    assert any("b.example.com. NSEC3: there is none" in finding for finding in found) == is_error
+
+
+@pytest.mark.parametrize(("is_hashed", "lost"), [(False, NSEC), (True, NSEC3PARAM)])
+def test_zone_without_a_chain_is_one_finding(is_hashed: bool, lost: int) -> None:
+    zone, _ = zone_and_signer(is_hashed=is_hashed)
+    (finding,) = findings(with_served_rrsets(zone, [Replacement(APEX, lost, None)]))
+    assert "there is none and no usable NSEC3PARAM" in finding
+
+
+@pytest.mark.parametrize(
+    "unusable",
+    [b"\1\0", b"\1\0\0\0\4ab", b"\1\0\xff\xff\0", b"\2\0\0\0\0"],
+    ids=["too short", "salt cut off", "65,535 iterations", "unknown hash"],
+)
+def test_unusable_nsec3param_is_skipped(unusable: bytes) -> None:
+    """Each negative response would hash names with these parameters (RFC 5155 section 4.2, RFC 9276)."""
+    assert read_parameters(RRset(APEX, NSEC3PARAM, 0, (unusable, b"\1\0\0\1\2ab"))) == (1, b"ab")
 
 
 def test_history_leads_from_one_signed_version_to_the_next() -> None:

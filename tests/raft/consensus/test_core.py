@@ -7,14 +7,15 @@ from typing import Any
 import pytest
 from pysyncobj.node import Node
 
-from raft.consensus.pysyncobj_adapter import REGULAR
+from raft.consensus.messages import TERM_STEP_MAX
+from raft.consensus.pysyncobj_adapter import LEADER, REGULAR
 from raft.consensus.timeouts import ELECTION_TIMEOUT_S
 from raft.errors import RaftError
 from raft.membership import MembershipChange, apply_change, encode_membership
 from raft.node import RaftNode
-from raft.settings import RaftSettings
+from raft.settings import WITNESS_TAG, RaftSettings
 from tests.raft.nodes import RecordingStateMachine
-from tests.raft.single_core import Clock, CoreHarness, acknowledgement
+from tests.raft.single_core import Clock, CoreHarness, acknowledgement, membership_of
 from tests.support.wait import wait_until
 
 
@@ -156,7 +157,9 @@ def test_every_change_of_leader_is_reported(clock: Clock) -> None:
     assert harness.host.changes == 4
 
 
-@pytest.mark.parametrize("entry", [("text", 2, 2), (b"\0y", 2, "2"), (b"\0y", 2.0, 2), (b"\0y", 3, 2)])
+@pytest.mark.parametrize(
+    "entry", [("text", 2, 2), (b"\0y", 2, "2"), (b"\0y", 2.0, 2), (b"\0y", 3, 2), (b"\0y", 2, 3)]
+)
 def test_malformed_entry_changes_nothing(clock: Clock, entry: Any) -> None:
     harness = CoreHarness(clock, [(b"x", 1)])
     message = {"type": "append_entries", "term": 2, "round": 1, "commit_index": 1, "entries": [entry]}
@@ -221,3 +224,72 @@ def test_snapshot_message_commits_no_entry_of_a_former_leader(clock: Clock) -> N
     harness.tick()
     assert harness.core.engine.leader is harness.peers["n2"]
     assert harness.host.applied == []
+
+
+def test_leader_follows_the_leader_of_a_later_term(clock: Clock) -> None:
+    """It was cut off during the election, and the entries are the first that it hears of it (Raft §5.1)."""
+    harness = CoreHarness(clock)
+    harness.win_election()
+    harness.append("n2", 2, (1, 0), (b"\0x", 2, 2), commit=2)
+    assert harness.host.applied == [(2, b"x")]
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        {"type": ["ping"]},
+        {"type": "of a later version"},
+        acknowledgement(1, 1, 2),
+        acknowledgement(9, 1, 2),
+        acknowledgement(2 * TERM_STEP_MAX, 1, 2),
+    ],
+)
+def test_node_that_is_no_member_neither_ends_nor_deposes_the_leader(clock: Clock, message: Any) -> None:
+    harness = CoreHarness(clock)
+    harness.win_election()
+    harness.peers["removed"] = Node("removed")
+    harness.receive("removed", **message)
+    assert harness.core.engine.role == LEADER
+    assert harness.host.applied == []
+
+
+def test_nothing_is_appended_between_a_fatal_error_and_the_next_tick(clock: Clock) -> None:
+    harness = CoreHarness(clock)
+    harness.core.fault = OSError("the journal cannot be written")
+    with pytest.raises(OSError, match="cannot be written"):
+        harness.append("n2", 1, (1, 0), (b"\0x", 2, 1))
+    assert harness.core.engine.last_index == 1
+
+
+@pytest.mark.parametrize(("sender", "learners"), [("n2", {"n4"}), ("replica", set())])
+def test_members_are_learned_only_from_voters(clock: Clock, sender: str, learners: set[str]) -> None:
+    """A stolen replica could name its accomplice as a voter, whose entries this node would then accept."""
+    harness = CoreHarness(clock)
+    harness.peers["replica"] = Node("replica", role="replica")
+    membership = membership_of(n1="voter", n2="voter", n3="voter", n4="voter")
+    harness.receive(sender, type="members", index=9, membership=membership)
+    assert {node.id for node in harness.core.members.learners} == learners
+
+
+@pytest.mark.parametrize(("tags", "tells"), [({}, True), ({WITNESS_TAG: "yes"}, False)])
+def test_witness_that_hears_no_server_tells_of_no_majority(
+    clock: Clock, tags: dict[str, str], tells: bool
+) -> None:
+    """The nodes that are left out would stop answering, and nobody would answer in their place."""
+    harness = CoreHarness(clock, tags=tags)
+    harness.win_election()
+    harness.acknowledge("n2", 2)
+    assert harness.core.majority_news.can_tell() == tells
+
+
+@pytest.mark.parametrize(("is_connected", "offset_s"), [(False, 86_400), (True, 0)])
+def test_clock_in_a_refused_handshake_counts_only_without_a_connection(
+    clock: Clock, monkeypatch: pytest.MonkeyPatch, is_connected: bool, offset_s: int
+) -> None:
+    """A second process with an expired certificate of the member does not speak for the one that is connected."""
+    monkeypatch.setattr("raft.consensus.clocks.wall_clock_ms", lambda: 0)
+    harness = CoreHarness(clock)
+    if not is_connected:
+        harness.transport._onNodeDisconnected(harness.peers["n2"])
+    harness.core.clocks.on_handshake("n2", 86_400_000)
+    assert harness.core.clocks.compare().offsets_s.get("n2", 0) == pytest.approx(offset_s, abs=1)

@@ -6,7 +6,7 @@ from math import inf
 import pytest
 
 from raft.consensus.pysyncobj_adapter import LEADER, Node
-from tests.raft.single_core import Clock, CoreHarness, Message
+from tests.raft.single_core import Clock, CoreHarness, Message, membership_of
 
 STEP_S = 0.01
 HEARTBEAT: Message = {"type": "append_entries", "term": 1, "round": 1, "commit_index": 1}
@@ -148,4 +148,70 @@ def test_pre_vote_compares_the_last_term_before_the_length_of_the_log(
     """This node's log ends with entry 6 of term 2 (Raft §5.4.1)."""
     harness = CoreHarness(clock, [(b"x", 2)] * 5)
     sent = harness.receive("n2", type="pre_vote", term=4, last_log_index=last_index, last_log_term=last_term)
+    assert [reply["granted"] for _, reply in sent] == [granted]
+
+
+@pytest.mark.parametrize(
+    ("data_dir_id", "stands_aside", "term"),
+    [("data of n1", False, 2), ("emptied", False, 1), ("data of n1", True, 1)],
+)
+def test_emptied_or_diverged_follower_does_not_take_over(
+    clock: Clock, data_dir_id: str, stands_aside: bool, term: int
+) -> None:
+    harness = CoreHarness(clock)
+    harness.core.members.data_dir_id = data_dir_id
+    harness.core.election.stands_aside = stands_aside
+    harness.append("n2", 1, (1, 0), (membership_of(n1="voter", n2="voter", n3="voter"), 2, 1), commit=2)
+    harness.receive("n2", type="timeout_now", term=1)
+    assert harness.core.engine.term == term
+
+
+@pytest.mark.parametrize("may_bootstrap", [True, False])
+def test_node_that_lists_only_itself_leads_only_if_it_may_create_a_cluster(
+    clock: Clock, may_bootstrap: bool
+) -> None:
+    harness = CoreHarness(clock, nodes=1, may_bootstrap=may_bootstrap)
+    for _ in range(10):
+        harness.tick(0.1)
+    assert (harness.core.engine.role == LEADER) == may_bootstrap
+
+
+@pytest.mark.parametrize("commit", [1, 2])
+def test_new_node_starts_no_election_before_its_log_lists_it(clock: Clock, commit: int) -> None:
+    """The leader fails while the node receives the entries from before it was added."""
+    harness = CoreHarness(clock)
+    harness.append("n2", 1, (1, 0), (membership_of(n2="voter", n3="voter"), 2, 1), commit=commit)
+    assert not any(asks_for_pre_votes(harness.tick(0.1)) for _ in range(10))
+
+
+@pytest.mark.parametrize(
+    ("data_dir_id", "roles", "granted"),
+    [
+        ("data of n1", {"n1": "voter", "n2": "voter"}, True),
+        ("emptied", {"n1": "voter", "n2": "voter"}, False),
+        ("data of n1", {"n2": "voter"}, False),
+        ("data of n1", {"n1": "voter", "n2": "replica"}, False),
+    ],
+)
+def test_pre_vote_needs_a_voter_on_both_sides(
+    clock: Clock, data_dir_id: str, roles: dict[str, str], granted: bool
+) -> None:
+    """A log with members shows that the cluster exists, even if the candidate believes that it creates one."""
+    harness = CoreHarness(clock)
+    members = harness.core.members
+    members.data_dir_id = data_dir_id
+    harness.append("n3", 1, (1, 0), (membership_of(**roles, n3="voter"), 2, 1))
+    (harness.peers["n2"],) = (node for node in members.voters | members.learners if node.id == "n2")
+    clock.now_s += 1.0
+    sent = harness.receive("n2", **PRE_VOTE | {"last_log_index": 2, "last_log_term": 1, "bootstrapping": True})
+    assert [reply["granted"] for _, reply in sent if reply["type"] == "pre_vote_reply"] == [granted]
+
+
+@pytest.mark.parametrize(("replicas", "granted"), [((), True), (("n1",), False)])
+def test_replica_does_not_help_to_create_a_cluster(
+    clock: Clock, replicas: tuple[str, ...], granted: bool
+) -> None:
+    harness = CoreHarness(clock, replicas=frozenset(replicas))
+    harness.core.members.data_dir_id = "data of n1"
+    sent = harness.receive("n2", **PRE_VOTE, bootstrapping=True)
     assert [reply["granted"] for _, reply in sent] == [granted]

@@ -4,6 +4,8 @@ import pytest
 
 from raft.errors import RaftError
 from raft.membership import (
+    JOINS_PER_NAME_MAX,
+    NODES_MAX,
     NOTE_BYTES_MAX,
     BadMembership,
     Membership,
@@ -132,3 +134,40 @@ def test_snapshot_replaces_the_membership() -> None:
     membership_log.reset(7, BOTH, keep_later=False)
     assert membership_log.current == BOTH
     assert membership_log.index == 7
+
+
+def test_cluster_has_a_maximum_size() -> None:
+    full = Membership(
+        "h", tuple(RaftMember(f"n{n}", f"127.0.0.2:{n + 1}", "replica") for n in range(NODES_MAX))
+    )
+    with pytest.raises(RefusedChange, match="maximum"):
+        apply_change(full, MembershipChange("add", "c", "127.0.0.1:3"))
+
+
+def test_replica_moves_but_does_not_become_a_learner() -> None:
+    membership = apply_change(BOTH, MembershipChange("add", "c", "127.0.0.1:3", "replica"))
+    moved = apply_change(membership, MembershipChange("add", "c", "127.0.0.1:9", "replica"))
+    assert moved.member("c") == RaftMember("c", "127.0.0.1:9", "replica")
+    with pytest.raises(RefusedChange, match="already a replica"):
+        apply_change(membership, MembershipChange("add", "c", "127.0.0.1:3"))
+
+
+def test_removed_keys_count_against_their_own_name_only() -> None:
+    membership = Membership(
+        "h", (A, B), removed_keys=tuple(("d", f"key {n}") for n in range(JOINS_PER_NAME_MAX))
+    )
+    assert not membership.refuses_key("c", "new")
+    assert apply_change(membership, MembershipChange("add", "c", "127.0.0.1:3", key_id="new")).member("c")
+
+
+def test_note_is_recorded_even_if_the_members_stay() -> None:
+    assert apply_change(BOTH, MembershipChange("add", "b", "127.0.0.1:2", note=b"why")).note == b"why"
+
+
+@pytest.mark.parametrize(("commit_index", "removed_at"), [(4, None), (5, 5), (9, 5)])
+def test_node_is_removed_only_once_that_is_committed(commit_index: int, removed_at: int | None) -> None:
+    """The next leader may overwrite the entry, and then need this node for its majority."""
+    log = MembershipLog(BOTH)
+    for index, members in ((2, (A, B)), (5, (A,)), (7, (A, C))):
+        log.append(index, Membership("h", members))
+    assert log.removal_of("b", "db", commit_index) == removed_at

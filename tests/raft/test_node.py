@@ -402,3 +402,18 @@ def test_node_ends_if_tls_lacks_memory(tmp_path: Path, method: str) -> None:
     finally:
         for node in cluster.nodes.values():
             node.stop()
+
+
+def test_single_node_without_a_secret_runs_with_a_public_address(tmp_path: Path) -> None:
+    """It does not listen there. Before its start, it has a status and refuses proposals."""
+    settings = RaftSettings("solo", {"solo": "192.0.2.1:7300"}, "192.0.2.1:7300", "test", tmp_path, None)
+    node = RaftNode(settings, RecordingStateMachine())
+    assert not node.status().ready
+    assert node.status().clock.now_ms() > 0
+    assert node.blocked_s() is None
+    assert isinstance(node.propose(b"x").result(0), NotCommitted)
+    node.start()
+    try:
+        assert node.blocked_s() is not None
+    finally:
+        node.stop()

@@ -4,11 +4,14 @@ import asyncio
 import datetime as dt
 import shutil
 import subprocess
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from node.certificates.issuing import create_ca, issue
 from raft.errors import RaftError
@@ -225,3 +228,54 @@ def test_untimely_certificate_starts_but_replaces_no_valid_one(
     files_of(tmp_path, "a", authority, **changes)
     assert not trust.reload()
     assert words in trust.status.problem
+
+
+def certificate_with(*uris: str) -> x509.Certificate:
+    names = x509.SubjectAlternativeName(map(x509.UniformResourceIdentifier, uris))
+    extension = x509.Extension(names.oid, critical=False, value=names)
+    return Mock(extensions=x509.Extensions([extension]))
+
+
+@pytest.mark.parametrize("other", ["spiffe://c1/voter/b", "raft://c1/voter/b/c", "raft://c1/guest/b"])
+def test_other_uris_in_a_certificate_name_no_node(other: str) -> None:
+    assert read_identity(certificate_with(other, "raft://c1/replica/a")) == NodeIdentity("c1", "a", "replica")
+
+
+def test_certificate_for_two_nodes_is_refused() -> None:
+    with pytest.raises(ValueError, match="names 2 nodes"):
+        read_identity(certificate_with("raft://c1/voter/a", "raft://c1/voter/b"))
+
+
+def test_certificate_ends_with_its_ca(tmp_path: Path) -> None:
+    """RFC 5280 section 6.1.3"""
+    files = files_of(tmp_path, "a", create_ca("c1"), days=36_500)
+    credentials = FileCredentials(files, NodeIdentity("c1", "a", "voter"))
+    der = credentials.certificate.public_bytes(Encoding.DER)
+    ca_end_s = credentials.issuer.not_valid_after_utc.timestamp()
+    assert credentials.date_refusal(der, ca_end_s - 1) is None
+    refusal = credentials.date_refusal(der, ca_end_s + 1)
+    assert refusal is not None
+    assert "its CA" in refusal.detail
+
+
+def test_early_certificate_is_loaded_once_it_is_valid(tmp_path: Path) -> None:
+    authority = create_ca("c1")
+    now = Mock(return_value=FAR_OFF - dt.timedelta(days=30))
+    trust = TlsReloader(files_of(tmp_path, "a", authority), NodeIdentity("c1", "a", "voter"), now=now)
+    files_of(tmp_path, "a", authority, now=lambda: FAR_OFF)
+    assert not trust.reload()
+    assert not trust.look()
+    now.return_value = FAR_OFF
+    assert trust.look()
+
+
+@pytest.mark.parametrize(("is_renewed", "old"), [(True, {}), (False, {"days": 1, "now": lambda: LONG_AGO})])
+def test_early_certificate_is_loaded_if_the_node_renewed_it_or_has_no_valid_one(
+    tmp_path: Path, is_renewed: bool, old: dict[str, Any]
+) -> None:
+    """The clock of this machine may be the wrong one."""
+    authority = create_ca("c1")
+    files = replace(files_of(tmp_path, "a", authority, **old), is_renewed=is_renewed)
+    trust = TlsReloader(files, NodeIdentity("c1", "a", "voter"))
+    files_of(tmp_path, "a", authority, now=lambda: FAR_OFF)
+    assert trust.reload()

@@ -1,5 +1,6 @@
 """The hellos between two nodes."""
 
+from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -9,7 +10,7 @@ from hypothesis import strategies as st
 
 from raft.errors import Refusal
 from raft.formats import FORMAT, OLDEST_FORMAT
-from raft.identity import LocalIdentity, Role
+from raft.identity import LocalIdentity, NodeIdentity, Role
 from raft.network.handshake import Handshake, Hello
 
 
@@ -91,3 +92,57 @@ def test_tags_are_received_within_limits() -> None:
     for tags in ({str(number): "" for number in range(65)}, {"format": "3" * 256}):
         with pytest.raises(Refusal):
             meet(side("a", "b", tags=tags), side("b", None))
+
+
+def test_hello_that_is_cut_off_is_refused() -> None:
+    hello = side("a", "b").start()
+    for length in range(len(hello)):
+        with pytest.raises(Refusal, match="protocol"):
+            side("b", None).receive(hello[:length])
+
+
+@pytest.mark.parametrize(("role", "code"), [("voter", "cluster-id"), ("admin", "not-a-member")])
+def test_only_a_voter_counts_as_a_second_cluster(role: Role, code: str) -> None:
+    local = LocalIdentity("c1", "stranger", role, cluster_id=lambda: "theirs")
+    hello = Handshake(local, dialled="b", role_of=lambda _: "voter").start()
+    with pytest.raises(Refusal) as caught:
+        side("b", None, cluster_id=lambda: "ours").receive(hello)
+    assert caught.value.code == code
+
+
+B = NodeIdentity("c1", "b", "voter")
+CLOCK = b"\4" + (5_000).to_bytes(8)
+
+
+def side_with_expired_peer(
+    certified: NodeIdentity | None, dialled: str | None, readings: list[tuple[str, int]]
+) -> Handshake:
+    roles: dict[str, Role] = {"b": "voter"}
+    local = LocalIdentity("c1", "a", "voter", clock_read=lambda *reading: readings.append(reading))
+    refusal = Refusal("certificate", "it has expired")
+    return Handshake(local, dialled=dialled, role_of=roles.get, certified=certified, date_refusal=refusal)
+
+
+def test_peer_with_an_expired_certificate_gets_the_clock_and_no_hello() -> None:
+    """The hello has IDs and a token."""
+    assert side_with_expired_peer(B, "b", []).start()[:1] == CLOCK[:1]
+
+
+@pytest.mark.parametrize(
+    ("certified", "payload", "expected"),
+    [
+        (B, CLOCK, [("b", 5_000)]),
+        (B, CLOCK[:-1], []),
+        (NodeIdentity("c2", "b", "voter"), CLOCK, []),
+        (NodeIdentity("c1", "b", "admin"), CLOCK, []),
+        (None, CLOCK, []),
+    ],
+)
+def test_only_the_clock_of_a_member_is_read(
+    certified: NodeIdentity | None, payload: bytes, expected: list[tuple[str, int]]
+) -> None:
+    """The CA also signs for admins and other clusters, and clocks decide when signatures and leases end."""
+    readings: list[tuple[str, int]] = []
+    with suppress(Refusal):
+        side_with_expired_peer(certified, None, readings).receive(payload)
+    assert readings == expected

@@ -336,3 +336,14 @@ def test_damaged_address_in_the_file_does_not_end_dialling(names: Names, tmp_pat
             assert a.events == [("connected", "b")]
 
     asyncio.run(run())
+
+
+def test_only_ip_addresses_are_taken_from_the_file(names: Names, tmp_path: Path) -> None:
+    """Dialling a name would look it up again, and a scope can be any text."""
+    (tmp_path / ADDRESSES_FILE).write_text('{"a.test": ["b.test", "fe80::1%x", "192.0.2.1"]}')
+
+    async def run() -> None:
+        resolver = PeerResolver(asyncio.get_running_loop(), names, {}, tmp_path)
+        assert resolver.known_addresses("a.test") == ("192.0.2.1",)
+
+    asyncio.run(run())

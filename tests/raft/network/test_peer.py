@@ -2,6 +2,7 @@
 
 import asyncio
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -67,3 +68,18 @@ def test_dial_without_answer_is_retried(monkeypatch: pytest.MonkeyPatch) -> None
         return dials
 
     assert asyncio.run(run()) == 3
+
+
+@pytest.mark.parametrize(("instance", "is_same_process"), [(b"first", True), (b"second", False)])
+def test_second_connection_is_judged_by_its_process(instance: bytes, is_same_process: bool) -> None:
+    """A process that dials twice must not lock itself out, and a restarted one must not be taken for it."""
+
+    async def run() -> None:
+        peer = peer_with(None)
+        peer.use(Mock(hello=Mock(instance=b"first")))
+        second = Mock(hello=Mock(instance=instance), begun_at=0.0)
+        assert peer.is_redundant(second) == is_same_process
+        peer.use(second)
+        assert peer.is_superseded(b"first") != is_same_process
+
+    asyncio.run(run())

@@ -16,7 +16,7 @@ from raft.identity import NodeIdentity, peer_node
 from raft.network.certificates import KeyPair
 from raft.network.connection import Connection
 from raft.network.connection_manager import PENDING_CONNECTIONS_MAX
-from raft.network.tls import TlsReloader, fingerprint, read_revoked
+from raft.network.tls import REVOKED_BYTES_MAX, TlsReloader, fingerprint, read_revoked
 from raft.network.tls_session import TlsSession
 from raft.settings import TlsFiles
 from tests.raft.transports import TransportNode, closing, node_of, until
@@ -331,3 +331,36 @@ def test_failed_connection_frees_its_tls_buffers(tmp_path: Path, says: bytes) ->
         asyncio.run(run())
     finally:
         gc.enable()
+
+
+@pytest.mark.parametrize(
+    "text", ["O" + "0" * 63, "#" * REVOKED_BYTES_MAX + "\n" + "ab" * 32], ids=["letter O", "too long"]
+)
+def test_list_that_would_not_revoke_its_certificate_is_refused(tmp_path: Path, text: str) -> None:
+    path = tmp_path / "revoked"
+    path.write_text(text)
+    with pytest.raises(RaftError, match="revoked"):
+        read_revoked(path)
+
+
+def test_silent_stranger_does_not_protect_a_revoked_node(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raft.network.connection.HANDSHAKE_MAX_S", 120.0)
+
+    async def run() -> None:
+        certificates = CertificateFolder(tmp_path)
+        a, b = (TransportNode(name, security=certificates.issue_files(name)) for name in "ab")
+        async with closing(a, b):
+            to_b = a.add_peer(b)
+            b.add_peer(a)
+            await until(lambda: a.transport.is_connected(to_b))
+            _, stranger = await asyncio.open_connection("127.0.0.1", a.port)
+            pending = a.transport._connections.pending
+            await until(lambda: any(connection.tls.peer_certificate is None for connection in pending))
+            certificates.revoke("a", certificates.fingerprint_of("b"))
+            a.transport.reload()
+            await until(lambda: not a.transport.is_connected(to_b))
+            stranger.close()
+
+    asyncio.run(run())

@@ -1,13 +1,17 @@
 """Connections and messages between nodes."""
 
 import asyncio
+import errno
+import time
 from typing import Any
+from unittest.mock import Mock, patch
 
 import pytest
 
 from raft.errors import RaftError
 from raft.identity import peer_node
 from raft.network import connection
+from raft.network.connection_manager import is_assigned
 from tests.raft.transports import SECRET, TransportNode, closing, until
 
 pytestmark = pytest.mark.usefixtures("both_event_loops")
@@ -269,5 +273,56 @@ def test_dropped_node_is_disconnected_and_refused() -> None:
             assert not a.transport.send(to_b, {"text": 1})
             await until(lambda: any("is not a known member" in reason for _, reason in a.refusals))
             assert not b.transport.is_connected(to_a)
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize(("error", "dials"), [(errno.EADDRNOTAVAIL, False), (errno.EMFILE, True)])
+def test_clone_of_a_machine_does_not_dial(monkeypatch: pytest.MonkeyPatch, error: int, dials: bool) -> None:
+    """It lacks the address of the original, but has its keys and data, and would vote in its place."""
+
+    def is_assigned_with_error(address: str) -> bool:
+        with patch("socket.socket.bind", side_effect=OSError(error, "")):
+            return is_assigned(address)
+
+    monkeypatch.setattr("raft.network.transport.is_assigned", is_assigned_with_error)
+
+    async def run() -> None:
+        clone = TransportNode("a")
+        async with closing(clone):
+            clone.transport.addNode(peer_node("b", "127.0.0.1:1"))
+            assert (clone.transport._peers["b"].task is not None) == dials
+
+    asyncio.run(run())
+
+
+def test_node_that_was_paused_does_not_take_its_peer_for_silent() -> None:
+    """What the peer has sent meanwhile still waits in the socket."""
+
+    async def run() -> None:
+        node = TransportNode("a")
+        transport = node.transport
+        async with closing(node):
+            transport.addNode(peer_node("b", "127.0.0.1:1"))
+            connection = Mock(heard_at=time.monotonic() - 100)
+            transport._peers["b"].use(connection)
+            transport._ping_due -= 100
+            transport._ping_all()
+            connection.abort.assert_not_called()
+
+    asyncio.run(run())
+
+
+def test_nothing_is_known_of_a_dropped_node() -> None:
+    async def run() -> None:
+        node = TransportNode("a")
+        transport = node.transport
+        dropped = peer_node("b", "127.0.0.1:1")
+        async with closing(node):
+            assert not transport.is_connected(dropped)
+            assert transport.backlog_bytes(dropped) == 0
+            assert transport.cluster_id_of(dropped) == ""
+            assert transport.key_id_of(dropped) == ""
+            assert transport.last_contact(dropped) is None
 
     asyncio.run(run())

@@ -10,6 +10,7 @@ from node.config.schema import ChecksTable
 from node.health.check import Check
 from node.probe.prober import Prober, ProberLimits
 from node.probe.result import ProbeResult
+from node.probe.trials import Trial
 from node.state.model.command import CastVotes, ClearVotes, DeleteService, HealthVote
 from node.state.model.command_types import ClearOverrides, EndpointKey, SetOverrides
 from node.state.state import Refused
@@ -562,3 +563,56 @@ def test_votes_over_real_sockets():
     assert evidence == ["HTTP 200", "HTTP 503", "HTTP 200"]
     assert summary.probes >= 6
     assert summary.failures >= 2
+
+
+def test_latest_latency_is_that_of_a_recent_probe_that_passed():
+    passing, failing, hanging, passive, unknown = (f"192.0.2.{number}" for number in range(1, 6))
+    www = service("www", passing, failing, hanging, interval_ms=1_000, timeout_ms=900)
+    jobs = service("jobs", passive, check=Check("push", 0, lease_s=60))
+    world = World(www, jobs, nodes=ALONE)
+
+    async def script(prober):
+        await asyncio.sleep(0)
+        assert prober.latest_latency_ms(www.fqdn, passing) is None
+        await asyncio.sleep(3)
+        prober.record_heartbeat(jobs.fqdn, passive)
+        world.answers[failing] = REFUSED
+        world.delay_s[hanging] = 600
+        await asyncio.sleep(10)
+        assert prober.latest_latency_ms(jobs.fqdn, passive) is None
+        return [prober.latest_latency_ms(www.fqdn, address) for address in (passing, failing, hanging, unknown)]
+
+    assert run_probers(world, script) == [UP.latency_ms, None, None, None]
+
+
+def test_prober_runs_only_while_all_its_tasks_do():
+    """The node's liveness depends on this."""
+
+    async def main():
+        prober = World().prober()
+        assert not prober.is_running
+        await prober.start()
+        assert prober.is_running
+        prober._tasks[0].cancel()
+        await asyncio.sleep(1)
+        assert not prober.is_running
+        await prober.stop()
+
+    run_virtually(main)
+
+
+def test_busy_node_keeps_its_limit_for_limited_checks_and_trials():
+    """All servers hang, and one place is left when the two probes of the trial become due."""
+    addresses = [f"192.0.2.{number}" for number in range(1, 18)]
+    world = World(service("www", *addresses[:15], interval_ms=1_000, timeout_ms=900), nodes=ALONE)
+    world.delay_s = dict.fromkeys(addresses, 600)
+    tenant = service("tenant", *addresses[15:])
+
+    async def script(prober):
+        await asyncio.sleep(2)
+        world.put(tenant, is_limited=True)
+        return await prober.run_trial(Trial.of(world.state.services[tenant.fqdn]))
+
+    results = run_probers(world, script, limits=ProberLimits(probes_max=16))
+    assert world.running_max == 16
+    assert {result.evidence for result in results.values()} == {"this node is too busy to check"}

@@ -4,15 +4,31 @@ import asyncio
 
 import pytest
 from msgspec.structs import replace
+from structlog.testing import capture_logs
 
+from node.health.check import Check
 from node.probe.result import ProbeResult
-from node.state.model.command import CastVotes, ChangeZone, PutZone
+from node.state.model.command import CastVotes, ChangeZone, DeleteService, PutZone
 from node.state.model.command_types import PutRRset, WithdrawVotes
 from node.state.service_explanation import explain_service
+from node.state.state import Accepted
 from node.zone.name import from_text
 from node.zone.rrset import make_rrset, rdata_from_input
+from raft.proposal import Committed
 from tests.support.probe.probers import run_probers
-from tests.support.probe.virtual_time import ALONE, REFUSED, SILENT, UNTRIED, UP, ZONE, World, service, until
+from tests.support.probe.resolvers import StubResolver
+from tests.support.probe.virtual_time import (
+    ALONE,
+    REFUSED,
+    SILENT,
+    UNTRIED,
+    UP,
+    ZONE,
+    World,
+    not_committed,
+    service,
+    until,
+)
 from tests.support.state.machine import SETTINGS
 from tests.support.state.signing import with_slow_key
 
@@ -241,3 +257,57 @@ def test_alternating_untried_probes_write_few_entries():
         return len(world.proposed) - count
 
     assert run_probers(world, script) <= 2 * 60
+
+
+@pytest.mark.parametrize(
+    ("doomed", "result"),
+    [
+        (service("old", TWO, **OPTIONS), UP),
+        (service("old", TWO, **OPTIONS), UNTRIED),
+        (service("old", TWO, check=Check("push", 0, lease_s=20)), UP),
+        (service("old", "lb.example.net", answer="cname", **OPTIONS), UP),
+        (service("old", TWO, **OPTIONS), SILENT),
+    ],
+    ids=["vote", "withdrawal", "heartbeat", "host name", "isolated"],
+)
+def test_service_that_is_deleted_with_a_pending_vote_holds_up_no_other(doomed, result):
+    """The prober reads the changed services a moment after the State has changed. Here that moment is long."""
+    world = World(service("www", ONE, **OPTIONS), doomed, nodes=ALONE)
+    world.answers[TWO] = result
+    world.answers[ONE] = SILENT if result is SILENT else UP
+    resolver = StubResolver()
+    resolver.put("lb.example.net", TWO)
+
+    async def script(prober):
+        for _ in range(4):
+            await asyncio.sleep(1)
+            prober.record_heartbeat(doomed.fqdn, TWO)
+        world.outcomes = [not_committed()] * 3
+        world.probers.clear()
+        world.do(DeleteService(doomed.fqdn))
+        prober.record_heartbeat(doomed.fqdn, TWO)
+        await asyncio.sleep(20)
+        prober.services_changed()
+        world.answers[ONE] = REFUSED
+        await until(lambda: world.votes("www") == {ONE: False}, 30, every_s=0.5)
+
+    with capture_logs() as logs:
+        run_probers(world, script, resolver=resolver)
+    assert [log["event"] for log in logs if log["log_level"] == "error"] == []
+
+
+@pytest.mark.parametrize("result", [REFUSED, SILENT], ids=["votes", "isolation"])
+def test_entries_without_effect_do_not_flood_the_log(result):
+    world = World(service("www", ONE, **OPTIONS), service("api", TWO, **OPTIONS), nodes=ALONE)
+
+    async def script(_):
+        await asyncio.sleep(5)
+        world.proposed.clear()
+        world.outcomes = [Committed(1, Accepted(1, changed=False))] * 100
+        world.answers["ns1"] = result
+        await asyncio.sleep(12)
+
+    with capture_logs() as logs:
+        run_probers(world, script)
+    assert 1 < len(world.proposed) < 10
+    assert "vote.failed" not in [log["event"] for log in logs]

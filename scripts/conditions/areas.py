@@ -31,7 +31,11 @@ AREAS = {
         "tests/node/api tests/node/compat tests/node/dashboard/test_oidc*.py "
         "tests/node/dashboard/test_first_account.py tests/node/dashboard/test_dashboard.py "
         "tests/node/state/test_tokens.py tests/node/state/test_users.py tests/node/probe/test_limited_checks.py "
-        "tests/node/dns/test_access.py tests/node/dns/test_update.py",
+        "tests/node/dns/test_access.py tests/node/dns/test_update.py tests/node/daemon/test_address_writers.py "
+        "tests/node/probe/protocols/test_redirects_and_credentials.py tests/node/probe/hosts/test_host_lookups.py "
+        "tests/node/dashboard/test_activity_pages.py tests/node/dashboard/test_receiver_forms.py "
+        "tests/node/notify/test_chat_services.py tests/node/state/test_plan.py tests/node/cli/test_wait.py "
+        "tests/node/config/test_checks.py tests/node/test_threads.py",
     ),
     "notify": Area(
         "node/notify",

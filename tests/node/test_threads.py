@@ -128,6 +128,22 @@ def test_checks_keep_their_credentials_while_the_file_hangs(monkeypatch: pytest.
     release.set()
 
 
+def test_credentials_that_hang_take_only_one_thread(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = [0.0]
+    start_thread = Mock(side_effect=lambda *_: asyncio.Event().wait())
+    monkeypatch.setattr("node.probe.credentials.run_in_own_thread", start_thread)
+    monkeypatch.setattr("node.probe.credentials._READ_S", 0.0)
+    store = CredentialStore({"shop": CredentialSource(Mock(), CheckCredentials)}, lambda: clock[0])
+
+    async def main() -> None:
+        for clock[0] in (0.0, REREAD_S, 2 * REREAD_S):
+            await store.refresh("shop")
+            await asyncio.sleep(0)  # a new task starts now
+
+    asyncio.run(main())
+    assert start_thread.call_count == 1
+
+
 def test_certificate_that_hangs_does_not_stop_the_event_loop(tmp_path: Path) -> None:
     files = CertificateFiles(tmp_path / "cert.pem", tmp_path / "key.pem")
     issue(trustme.CA(), "ns.example", files)

@@ -262,3 +262,18 @@ def test_tokens_of_a_user_share_its_slots(api: Api) -> None:
     requests = [Request("GET", "/v1/zones", route, identity=Identity(name, ("read",))) for name in names]
     is_taken = [api.context.downloads.take(request.holder) is None for request in requests]
     assert is_taken == [True, True, False, True, True]
+
+
+def test_browsers_may_write(api: Api) -> None:
+    """They are refused only where a GET changes something."""
+    headers = {"User-Agent": "Mozilla/5.0 (X11; Linux x86_64)", "Accept-Encoding": "gzip, deflate"}
+    assert api.put(PATH, json=BODY, headers=headers).status_code == 200
+
+
+def test_router_that_calls_itself_mozilla_is_no_browser(cluster: FakeCluster) -> None:
+    async def update(client: Any) -> Any:
+        del client.headers["Accept-Encoding"]
+        headers = bearer() | {"User-Agent": "Mozilla/4.0"}
+        return await client.get("/nic/update?hostname=home.example.org&myip=192.0.2.7", headers=headers)
+
+    assert with_token(cluster, "records:write").run(update).text == "good 192.0.2.7\n"

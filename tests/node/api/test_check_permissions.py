@@ -3,17 +3,28 @@
 import pytest
 from msgspec.structs import replace
 
+from node.api.auth.check_permissions import require_permitted_checks
+from node.api.http.http_types import Identity
+from node.api.http.problem_details import Problem
 from node.health.check import Check
 from node.health.service import Endpoint
 from node.probe.permissions import CheckPermissions
 from node.state.apply.tokens import TOKEN
-from node.state.model.command import Command, DeleteEndpoint, DeleteService, PutEndpoint, PutService
-from node.state.model.command_types import ApiToken
+from node.state.model.command import (
+    AddressReport,
+    Command,
+    DeleteEndpoint,
+    DeleteService,
+    PutEndpoint,
+    PutService,
+    ReportAddresses,
+)
+from node.state.model.command_types import AddUserToken, ApiToken, PutUser
 from node.zone.name import from_text
 from tests.support.api.cluster_tables import Node
 from tests.support.api.fake_cluster import ZONE, Api, FakeCluster, service
 from tests.support.api.tokens import bearer, digest_of
-from tests.support.state.hosts import record
+from tests.support.state.hosts import NODES, alias, record
 
 APP = from_text("app", ZONE)
 PATH = "/v1/services/app.example.org"
@@ -181,3 +192,42 @@ def test_rights_that_end_no_check_are_given(
 ) -> None:
     api = with_registered_address(cluster, address, is_writable=is_writable)
     assert api.put("/v1/tokens/ci", json=token_body(scope), headers=ADMIN).is_success
+
+
+def test_personal_token_of_an_administrator_does_not_end_running_checks(cluster: FakeCluster) -> None:
+    """The user is no limited client, but the token is one."""
+    api = with_registered_address(cluster, "10.0.0.1")
+    cluster.do(PutUser("alice", ("admin",)))
+    alice = Identity("alice", ("admin",), user="alice")
+    command = AddUserToken("alice", ApiToken("ci", bytes(32), ("write",)))
+    with pytest.raises(Problem, match="would stop the failover"):
+        require_permitted_checks(api.context, alice, command, cluster.state)
+
+
+@pytest.mark.parametrize(
+    ("fields", "status"),
+    [
+        ({}, 409),
+        ({"healthcheck": "none"}, 200),
+        ({"endpoints": [{"address": "in.example.org", "probe_address": "10.0.0.2"}]}, 200),
+    ],
+    ids=["probed", "not checked", "probed elsewhere"],
+)
+def test_rights_are_refused_only_for_addresses_that_are_probed(
+    cluster: FakeCluster, fields: dict[str, object], status: int
+) -> None:
+    api = with_registered_address(cluster, "10.0.0.1")
+    api.put(PATH, json=body("in.example.org", **fields), headers=ADMIN).raise_for_status()
+    assert api.put("/v1/tokens/ci", json=token_body("write"), headers=ADMIN).status_code == status
+
+
+def test_new_rights_do_not_take_the_addresses_of_an_alias_away(cluster: FakeCluster) -> None:
+    """The nodes would discard the private address, because it comes from other name servers."""
+    api = with_registered_address(cluster, "203.0.113.1")
+    cluster.do(record("out.example.org", "CNAME", "lb.cloud.example."))
+    cluster.do(alias("intranet.example.org", "out.example.org"))
+    report = AddressReport(from_text("intranet", ZONE), "lb.cloud.example", ("10.0.0.1",))
+    for node in NODES:
+        cluster.do(ReportAddresses(node, (report,)))
+    refused = api.put("/v1/tokens/ci", json=token_body("write"), headers=ADMIN)
+    assert "would stop the failover of intranet.example.org" in refused.text

@@ -215,6 +215,15 @@ def test_push_target(cluster: FakeCluster) -> None:
     )
 
 
+def test_push_target_needs_a_token_only_if_its_type_has_one(cluster: FakeCluster) -> None:
+    cluster.do(SEED)
+    api = Node(cluster).api(cluster)
+    knot = {"type": "rfc2136", "server": "127.0.0.1:5301", "zones": ["example.org"]}
+    assert api.put("/v1/push/knot", json=knot).status_code == 200
+    powerdns = {"type": "powerdns", "url": "https://ns.test", "zones": ["example.org"]}
+    assert api.put("/v1/push/far", json=powerdns).status_code == 422
+
+
 def test_pages(cluster: FakeCluster) -> None:
     """They do the same as the command line. A page shows the secret of a new TSIG key once, and no other secret."""
     cluster.do(SEED)

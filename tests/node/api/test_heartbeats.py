@@ -4,6 +4,7 @@ import asyncio
 import hashlib
 import threading
 from typing import Any
+from unittest.mock import patch
 
 import httpx
 import msgspec
@@ -12,6 +13,7 @@ from starlette.responses import Response
 
 from node.api import dispatch
 from node.api.http.routes import find_route
+from node.cluster.write_rates import WriteRates
 from node.daemon import outer_routes  # noqa: F401 (registers their routes)
 from node.health.check import Check
 from node.health.fail_open import FailOpen
@@ -88,6 +90,12 @@ def test_heartbeats_pass_while_all_threads_are_busy(
         await reading
 
     here.run(ask)
+
+
+def test_heartbeats_pass_although_the_quota_of_writes_is_used_up(cluster: FakeCluster) -> None:
+    here, _ = api(cluster, "heartbeat name=www.example.org")
+    with patch.object(WriteRates, "wait_s", return_value=60.0):
+        assert post(here).status_code == 200
 
 
 def test_heartbeat_scope(cluster: FakeCluster) -> None:

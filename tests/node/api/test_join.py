@@ -2,7 +2,9 @@
 
 import base64
 import contextlib
+import dataclasses
 import hashlib
+import re
 import ssl
 from pathlib import Path
 from typing import Any
@@ -16,7 +18,7 @@ from cryptography import x509
 from msgspec.structs import replace
 
 from node.api.context import ATTEMPTS_MAX
-from node.api.v1.join import JOINS_PER_MINUTE_MAX
+from node.api.v1.join import FILE_BYTES_MAX, JOINS_PER_MINUTE_MAX
 from node.api_types.nodes import Admission
 from node.certificates.issuing import create_key, hosts_in, signing_request
 from node.cli.commands.init import init
@@ -37,12 +39,14 @@ from node.state.state import Learner
 from node.util.faults import faults
 from node.zone.dnssec.keys import CannotDecrypt, Keyring
 from node.zone.name import from_text
+from raft.consensus.halt import Halt
 from raft.formats import FORMAT
+from raft.membership import RaftMember
 from raft.network.certificates import key_pem
 from raft.network.tls import NO_CHECK_TIME
-from raft.proposal import Committed
+from raft.proposal import Committed, NotCommitted, Unknown
 from tests.node.api.described import Description
-from tests.support.api.fake_cluster import NOW_MS, Api
+from tests.support.api.fake_cluster import NOW_MS, Api, Peer
 
 
 @pytest.fixture(name="config")
@@ -363,3 +367,129 @@ def test_replica_can_sign_and_cannot_decrypt(api: Api, config: Config) -> None:
     secret.write_bytes(text)
     with pytest.raises(StartError, match="is for replicas"):
         node_settings(config)
+
+
+def add_token(voter: Api, name: str, **fields: Any) -> None:
+    digest = hashlib.sha256(name.encode()).digest()
+    voter.cluster.do(JOIN_TOKEN.put(JoinToken(name, digest, NOW_MS + 3_600_000, **fields)))
+
+
+def add_learner(voter: Api, role: Any) -> None:
+    """Make ns9 a member that does not vote."""
+    learner = Learner(Member("ns9", "127.0.0.9:7300"), role)
+    voter.cluster.state = replace(voter.cluster.state, learners=(learner,))
+
+
+@pytest.mark.parametrize(
+    ("name", "is_connected", "status"), [("ns1", False, 409), ("ns2", True, 409), ("ns2", False, 200)]
+)
+def test_only_a_stopped_node_is_replaced(voter: Api, name: str, is_connected: bool, status: int) -> None:
+    """ns1 is the node that gets the request."""
+    peers = (Peer("ns2", connected=is_connected), Peer("ns3"))
+    voter.cluster.replica = dataclasses.replace(voter.cluster.replica, peers=peers)
+    add_token(voter, "replacement", replaces=name)
+    response = join(voter, token="replacement", name=name)
+    assert response.status_code == status, response.text
+
+
+@pytest.mark.parametrize(
+    ("replaces", "has_become_voter", "changes"),
+    [("", False, [("remove", "ns9")]), ("", True, []), ("ns9", False, [])],
+    ids=["new node", "voter", "replacement"],
+)
+def test_cancelled_join_removes_only_a_new_node_that_does_not_vote(
+    voter: Api, replaces: str, has_become_voter: bool, changes: list[tuple[str, str]]
+) -> None:
+    if replaces:
+        add_learner(voter, "learner")
+    add_token(voter, "machine", replaces=replaces)
+    join(voter, token="machine").raise_for_status()
+    if has_become_voter:
+        members = (*voter.cluster.state.members, Member("ns9", "127.0.0.9:7300"))
+        voter.cluster.state = replace(voter.cluster.state, members=members)
+    else:
+        add_learner(voter, "learner")
+
+    change_nodes = AsyncMock(return_value=Committed(78, None))
+    with patch.object(voter.context.cluster, "change_nodes", change_nodes):
+        voter.call("POST", "/v1/join/cancel", json={"token": "machine", "attempt": "secret"})
+    assert [call.args for call in change_nodes.call_args_list] == changes
+
+
+@pytest.mark.parametrize("status", [{"ready": False}, {"has_quorum": False}, {}])
+def test_node_that_cannot_use_up_the_token_admits_no_machine(voter: Api, status: dict[str, Any]) -> None:
+    """In the last case, the node loses its quorum during the request."""
+    voter.cluster.replica = dataclasses.replace(voter.cluster.replica, **status)
+    voter.cluster.refusal = None if status else Unknown("no quorum")
+    assert join(voter).status_code == 503
+
+
+def test_only_clients_that_are_logged_in_learn_why_a_node_has_halted(voter: Api) -> None:
+    halt = Halt(6, "cannot write /srv/journal")
+    voter.cluster.replica = dataclasses.replace(voter.cluster.replica, halt=halt, hears_of_majority=True)
+    voter.cluster.refusal = NotCommitted("no-leader", "there is no leader")
+    assert "/srv/journal" in voter.put("/v1/zones/example.net", json={}).text
+    assert "/srv/journal" not in join(voter).text
+
+
+def test_new_node_is_not_told_to_use_replicas(voter: Api) -> None:
+    """``qdns`` sends tokens to the nodes in the configuration, and a replica must not collect them."""
+    add_learner(voter, "replica")
+    members = (RaftMember("ns9", "127.0.0.9:7300", "replica"),)
+    voter.cluster.replica = dataclasses.replace(voter.cluster.replica, members=members)
+    admission = join(voter, name="ns8", raft="127.0.0.8:7300", api="https://127.0.0.8:7380").json()
+    assert [node["name"] for node in admission["nodes"]] == ["ns1", "ns2", "ns3"]
+
+
+def test_replica_from_elsewhere_gets_no_certificate_for_loopback(voter: Api) -> None:
+    add_token(voter, "replica", role="replica")
+    voter.client_address = "192.0.2.9"
+    assert join_replica(voter, "127.0.0.9").status_code == 403
+
+
+@pytest.mark.parametrize(("role", "status"), [("replica", 403), ("voter", 200)])
+def test_only_a_voter_may_claim_a_host_through_a_local_proxy(
+    api: Api, config: Config, role: str, status: int
+) -> None:
+    voter = public_voter(api, config, role=role)
+    voter.client_address = "127.0.0.1"
+    assert join_replica(voter, "198.51.100.7").status_code == status
+
+
+@pytest.mark.parametrize(
+    ("token", "name", "change", "role"),
+    [
+        ({}, "ns9", "add", "learner"),
+        ({"role": "replica"}, "ns9", "add", "replica"),
+        ({"replaces": "ns3"}, "ns3", "replace", "learner"),
+    ],
+)
+def test_token_decides_what_the_machine_becomes(
+    voter: Api, token: dict[str, str], name: str, change: str, role: str
+) -> None:
+    """A learner becomes a voter once it has the data, so the token of a replica must not make one."""
+    voter.cluster.replica = dataclasses.replace(voter.cluster.replica, peers=(Peer("ns2"),))
+    add_token(voter, "machine", **token)
+    change_nodes = AsyncMock(return_value=Committed(77, None))
+    with patch.object(voter.context.cluster, "change_nodes", change_nodes):
+        admission = join(voter, token="machine", name=name).json()
+    assert change_nodes.call_args.args == (change, name)
+    assert change_nodes.call_args.kwargs["role"] == role
+    assert name not in [node["name"] for node in admission["nodes"]]
+
+
+def test_voter_gets_the_secrets_themselves(voter: Api, config: Config) -> None:
+    files = join(voter).json()["files"]
+    for name in ("secrets/encryption", "secrets/nodes"):
+        assert base64.b64decode(files[name]) == (config.base / name).read_bytes()
+
+
+def test_node_without_the_key_of_the_ca_admits_no_machine(voter: Api, config: Config) -> None:
+    config.path.write_text(re.sub(r"(?m)^ca_key .*$", "", config.path.read_text()))
+    voter.context.file.config = load(config.path, {})
+    assert "qdns node create" in join(voter).json()["hint"]
+
+
+def test_large_files_are_not_sent(voter: Api, config: Config) -> None:
+    (config.base / "tls/revoked").write_bytes(b"\n" * (FILE_BYTES_MAX + 1))
+    assert "tls/revoked" not in join(voter).json()["files"]

@@ -2,19 +2,21 @@
 
 import hashlib
 from typing import Any, get_args, get_type_hints
+from unittest.mock import AsyncMock, patch
 
 import httpx
 import pytest
 
 from node.api.http.http_types import SAFE_METHODS, Proposal
 from node.api.http.routes import ROUTES
+from node.state.apply.push_targets import TARGET
 from node.state.apply.tokens import TOKEN
-from node.state.model.command import ChangeZone, DeleteZone, RecordRefusal
+from node.state.model.command import ChangeZone, DeleteService, DeleteZone, PutZone, RecordRefusal
 from node.state.model.command_types import ApiToken, DeleteRRset
 from node.state.state import State
 from node.zone.name import from_text
 from raft.proposal import NotCommitted, Unknown
-from tests.support.api.fake_cluster import ZONE, Api, FakeCluster
+from tests.support.api.fake_cluster import SETTINGS, WWW, ZONE, Api, FakeCluster
 
 RECORD = "/v1/zones/example.org/rrsets/a.example.org/A"
 KEY = {"Idempotency-Key": '"8e03978e-40d5-43dd"'}
@@ -128,6 +130,36 @@ def test_repeated_on_node_that_is_behind(cluster: FakeCluster) -> None:
     again = Api(cluster, state=lagging).put(path, json=BODY, headers=KEY)
     assert done.status_code == 200
     assert told(again) == told(done)
+
+
+def test_retry_reports_the_attempt_that_overtakes_it(api: Api, cluster: FakeCluster) -> None:
+    """The retry finds no zone. But the delayed first attempt enters the log before this refusal does."""
+    delayed = AsyncMock(return_value=UNKNOWN)
+    Api(cluster, cluster__propose=delayed).put(RECORD, json=BODY, headers=KEY)
+    cluster.do(DeleteService(WWW))
+    cluster.do(TARGET.delete("knot"))
+    cluster.do(DeleteZone(ZONE))
+
+    def overtake() -> None:
+        cluster.do(PutZone(ZONE, SETTINGS))
+        cluster.do(*delayed.call_args.args, request_id=delayed.call_args.kwargs["request_id"])
+
+    cluster.before = overtake
+    assert api.put(RECORD, json=BODY, headers=KEY).status_code == 200
+
+
+def test_dry_run_leaves_key_unused(api: Api, cluster: FakeCluster) -> None:
+    before = cluster.state
+    assert api.put(f"{RECORD}?dry_run=true", json=BODY, headers=KEY).status_code == 200
+    assert cluster.state is before
+
+
+def test_write_is_not_repeated_like_a_blocking_query(api: Api, cluster: FakeCluster) -> None:
+    """A client may add the same ``index`` to all its requests."""
+    count = len(cluster.entries)
+    with patch("node.api.http.watchers.Watchers.watch", side_effect=AssertionError):
+        assert api.put(f"{RECORD}?index=99", json=BODY).status_code == 200
+    assert len(cluster.entries) == count + 1
 
 
 def test_refusal_blocks_delayed_attempt(api: Api, cluster: FakeCluster) -> None:

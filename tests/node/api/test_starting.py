@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -13,6 +14,7 @@ from raft.consensus.halt import Halt
 from raft.proposal import NotCommitted, Outcome
 from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body, digest_of
+from tests.support.api_context import returning
 
 MISSING = "/v1/zones/example.org/rrsets/missing.example.org./A"
 
@@ -176,6 +178,28 @@ def test_no_write_without_read_index(cluster: FakeCluster) -> None:
     away.api.client_address = "127.0.0.1"
     assert away.api.put(RECORD, json=BODY).status_code == 200
     assert away.barriers == 1
+
+
+def test_token_that_cannot_be_checked_writes_nothing(cluster: FakeCluster) -> None:
+    """The quorum is back just after the node has failed to learn whether the token was revoked."""
+    cluster.do(ADMINISTRATOR)
+    cluster.replica = replace(cluster.replica, stale_s=2.0)
+    api = Api(cluster, cluster__read_index=returning(NotCommitted("no-quorum", "no majority")))
+    assert api.put(RECORD, json=BODY, headers=bearer(ADMIN)).status_code == 503
+    assert cluster.entries[-1].command == ADMINISTRATOR
+
+
+@pytest.mark.parametrize("query", ["consistency=leader", "min_index=99", "index=99"])
+def test_strangers_cannot_make_a_node_wait(cluster: FakeCluster, query: str) -> None:
+    cluster.refusal = NotCommitted("no-quorum", "no majority")
+    with patch("node.api.http.watchers.Watchers.watch", side_effect=AssertionError):
+        assert Api(cluster).get(f"/healthz?{query}").status_code == 200
+
+
+@pytest.mark.parametrize(("path", "status"), [("/v1/status?scope=local", 200), ("/login", 303)])
+def test_node_without_data_shows_its_status_and_the_way_in(early: Api, path: str, status: int) -> None:
+    early.cluster.state = State()
+    assert early.get(path).status_code == status
 
 
 def test_local_client_of_a_node_without_a_leader_only_reads(cluster: FakeCluster) -> None:

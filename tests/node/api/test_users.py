@@ -4,6 +4,7 @@ import re
 import time
 from collections.abc import Mapping
 from typing import Any
+from unittest.mock import patch
 
 import httpx
 import pytest
@@ -18,6 +19,7 @@ from node.state.model.command_types import AddUserToken, ApiToken, PutUser
 from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.tokens import ADMIN, bearer, digest_of
 from tests.support.api.users import PASSWORD, log_in, password_hash, send, session_of
+from tests.support.state.users import HASH
 
 RECORD = "/v1/zones/example.org/rrsets/a.example.org/A"
 
@@ -202,3 +204,30 @@ def test_api(users: Api) -> None:
     assert password_hash()[-20:] not in call("GET", "").text + shown.text + events.text
     assert call("DELETE", "/bob").status_code == 200
     assert log_in(users, "bob").status_code == 401
+
+
+def test_cookie_is_secure_if_the_node_uses_tls(users: Api) -> None:
+    response = users.call("POST", "https://localhost:7380/login", data={"token": ADMIN})
+    assert "; Secure" in response.headers["set-cookie"]
+
+
+@pytest.mark.parametrize(
+    ("page", "target"),
+    [("/zones?q=shop", "/zones?q=shop"), ("//evil.example/", "/"), ("/\\evil.example/", "/")],
+)
+def test_login_returns_only_to_a_page_of_this_site(users: Api, page: str, target: str) -> None:
+    headers = {"Referer": f"http://localhost:7380{page}"}
+    assert users.call("POST", "/login", data={"token": ADMIN}, headers=headers).headers["location"] == target
+
+
+def test_address_cannot_try_a_password_on_many_users(users: Api) -> None:
+    """After the limit, even a right guess is refused."""
+    with patch("node.api.auth.authentication.is_password", return_value=False):  # hashing is slow
+        for number in range(ATTEMPTS_MAX):
+            log_in(users, f"user{number}")
+    assert log_in(users).status_code == 429
+
+
+def test_password_that_is_replaced_during_the_login_starts_no_session(users: Api) -> None:
+    users.cluster.before = lambda: users.cluster.do(PutUser("alice", password=HASH))
+    assert "set-cookie" not in log_in(users).headers

@@ -183,6 +183,26 @@ def test_wait_for_all_nodes(api: Api, answers: Answers) -> None:
     assert len(answers["ns3"]) == 1
 
 
+@pytest.mark.parametrize(
+    ("query", "headers", "status"), [("", {"If-Match": '"1"'}, 412), ("&dry_run=true", {}, 200)]
+)
+def test_write_that_was_not_made_is_not_reported_as_accepted(
+    api: Api, answers: Answers, query: str, headers: dict[str, str], status: int
+) -> None:
+    """Status 202 would tell the client that the write is committed."""
+    answers["ns3"] = [PeerAnswer(error="timed out")]
+    assert api.put(f"{PATH}?wait=all{query}", json=BODY, headers=headers).status_code == status
+
+
+def test_undrain_is_unconfirmed_while_the_endpoint_is_down(api: Api, cluster: FakeCluster) -> None:
+    """A script that restarts one server after the other must not go on to the next."""
+    api.put(DRAIN, json={}).raise_for_status()
+    cluster.vote("192.0.2.10", up=False)
+    response = api.call("DELETE", f"{DRAIN}?wait=all")
+    assert response.status_code == 202
+    assert list(response.json()["unconfirmed"]) == ["endpoint www.example.org/192.0.2.10"]
+
+
 def test_unconfirmed_nodes(cluster: FakeCluster, answers: Answers) -> None:
     """The write has succeeded, so it is no error: 202, with a reason for each node, this one too."""
     answers["ns3"] = [PeerAnswer(error="timed out 127.0.0.3:7380")]

@@ -68,3 +68,19 @@ def test_writers_of_a_zone_do_not_count_for_the_zones_below_it():
     file = FileSettings([Token("ci", "", ("write zone=a.test",))])
     writers = AddressWriters(SimpleNamespace(state=state, keyring=None), file, dict)
     assert writable(writers) == ["www.a.test"]
+
+
+@pytest.mark.parametrize(
+    ("scope", "has_tenant"),
+    [
+        ("write", False),
+        ("write zone=a.test", True),
+        ("records:write name=www.a.test type=A", True),
+        ("records:write name=*.www.a.test", False),
+    ],
+)
+def test_tenant_is_a_client_whose_right_is_limited_and_covers_the_name(scope, has_tenant):
+    """What a tenant can cause is only a note, so this decides whether a broken delegation alerts anybody."""
+    cluster = SimpleNamespace(state=with_zones("a.test"), keyring=None)
+    writers = AddressWriters(cluster, FileSettings([Token("ci", "", (scope,))]), dict)
+    assert writers.has_tenant(from_text("www.a.test")) == has_tenant

@@ -16,7 +16,16 @@ from node.state.model.command_types import (
     Put,
     RecordTokenUses,
 )
-from node.state.model.token_scopes import WORDS, BadScope, Need, allows, read_scope
+from node.state.model.token_scopes import (
+    WORDS,
+    BadScope,
+    Need,
+    allows,
+    covers,
+    read_scope,
+    whole_zones,
+    without_zones,
+)
 from node.state.snapshot import digest, dump, load
 from node.state.state import Accepted, Refused, State
 from node.zone.name import from_text
@@ -71,6 +80,7 @@ def test_invalid_scope_allows_nothing(text: str) -> None:
         (ApiToken("ci", bytes(32), ()), "invalid"),
         (ApiToken("ci", bytes(32), ("read",) * 17), "invalid"),
         (ApiToken("ci", bytes(32), ("read", "god")), "invalid"),
+        (ApiToken("ci", bytes(32), ("write zone=bücher.example",)), "invalid"),
         (ApiToken("ci", b"\x01" * 32, ("read",)), "conflict"),
     ],
 )
@@ -91,6 +101,31 @@ def test_scope_conditions() -> None:
     assert not allows(narrow, Need("records:write", from_text("example.net"), name, 1))
     assert allows(["records:write zone=example.org"], Need("records:write", zone))
     assert not allows(["records:write zone=example.org"], Need("records:write"))
+
+
+@pytest.mark.parametrize(("scope", "is_covered"), [("heartbeat", False), ("acme", True)])
+def test_all_scopes_but_heartbeat_include_read(scope: str, is_covered: bool) -> None:
+    """Else a user who may only send heartbeats could create a token that reads."""
+    assert covers([scope], "read") == is_covered
+
+
+@pytest.mark.parametrize(
+    ("scopes", "zones"),
+    [
+        (("write zone=a.test", "records:write"), None),
+        (("read", "write zone=b.test", "records:write zone=a.test"), ["a.test", "b.test"]),
+        (("services:write", "acme", "records:write type=A", "records:write zone=a.test name=*.a.test"), []),
+    ],
+)
+def test_zones_in_which_a_client_may_change_all_records(
+    scopes: tuple[str, ...], zones: list[str] | None
+) -> None:
+    """The log refuses side effects in other zones. None stands for all zones."""
+    assert whole_zones(scopes) == (None if zones is None else tuple(map(from_text, zones)))
+
+
+def test_invalid_scope_does_not_spoil_the_others() -> None:
+    assert without_zones(["records:write owner=me", "write zone=a.test", "read"]) == ("read",)
 
 
 def test_number_of_tokens_is_limited() -> None:

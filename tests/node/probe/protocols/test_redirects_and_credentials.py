@@ -19,6 +19,7 @@ from node.probe.checks import ProbeResources, run
 from node.probe.credential_sources import credential_sources
 from node.probe.credentials import REREAD_S
 from node.probe.protocols.http_request import HttpRequest, describe_location, follow_redirect
+from node.util.faults import faults
 from node.zone.name import from_text
 from tests.support.probe.faulty_servers import listening, server_tls
 from tests.support.probe.http_servers import FQDN, OK, moved, recording
@@ -186,6 +187,7 @@ def test_unusable_credentials_send_nothing_and_do_not_count(authority, name, tab
     assert requests == []
     assert evidence in result.evidence
     assert "t0ken" not in result.evidence
+    assert "task_failed" not in [fault.code for fault in faults.present()]
 
 
 def test_renewed_client_certificate_is_used(authority, tmp_path):

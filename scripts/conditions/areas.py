@@ -50,7 +50,9 @@ AREAS = {
         "tests/node/state/test_worse*.py",
     ),
     "push": Area(
-        "node/push", "tests/node/push tests/node/config/test_push.py tests/node/api/test_push_steering.py"
+        "node/push",
+        "tests/node/push tests/node/config/test_push.py tests/node/api/test_push_steering.py "
+        "tests/node/state/test_catalogs.py tests/node/state/test_signing.py",
     ),
     "probe": Area(
         "node/probe/voter.py node/probe/isolation.py node/probe/prober.py", "tests/node/probe tests/failover"

@@ -535,6 +535,8 @@ class FakeRoute53(Fake):
         return self._xml("ListHostedZonesByNameResponse", f"<HostedZones>{rows}</HostedZones>")
 
     def _list(self, query: dict[str, str]) -> Answer:
+        if "" in query.values():
+            return self.error(400, "InvalidInput", "A parameter is empty.")
         rows = sorted(self.rrsets)
         start = (query.get("name", "").rstrip("."), query.get("type", ""))
         later = [key for key in rows if key >= start]

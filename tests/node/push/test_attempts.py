@@ -15,7 +15,6 @@ from node.state.model.command import PutService
 from node.state.model.command_types import ControlPush
 from tests.support.push.memory_target import (
     Log,
-    MemoryClient,
     MemoryServer,
     run_virtually,
     service,
@@ -23,25 +22,7 @@ from tests.support.push.memory_target import (
     until,
     with_target,
 )
-from tests.support.push.nodes import FIRST, SECOND, THIRD, PusherNodes, run_pushers
-
-
-def watch_calls(
-    monkeypatch: pytest.MonkeyPatch, method: str, delay_s: float = 0, error: PushError | None = None
-) -> list[float]:
-    """Return a list that gets the time of each call of a client's method, which may be slow or fail."""
-    original = getattr(MemoryClient, method)
-    times = []
-
-    async def call(*arguments: Any) -> Any:
-        times.append(asyncio.get_running_loop().time())
-        await asyncio.sleep(delay_s)
-        if error is not None:
-            raise error
-        return await original(*arguments)
-
-    monkeypatch.setattr(MemoryClient, method, call)
-    return times
+from tests.support.push.nodes import FIRST, SECOND, THIRD, PusherNodes, run_pushers, watch_calls
 
 
 def intervals(times: list[float]) -> list[float]:

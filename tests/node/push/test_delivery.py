@@ -7,11 +7,22 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from node.push.delivery import READINGS_MAX, DeliveryOptions, PushReplacement, ServerRRsets, deliver
+from node.push import delivery
+from node.push.delivery import (
+    READINGS_MAX,
+    DeliveryOptions,
+    FormerTtls,
+    PushReplacement,
+    ServerRRsets,
+    Suspects,
+    deliver,
+    plan_of,
+    sentinel_name,
+)
 from node.push.desired_rrsets import DesiredRRset, Key, ZonePlan
 from node.push.errors import PushError
 from node.zone.name import Name, from_text
-from node.zone.rrset import CNAME, A, RRset
+from node.zone.rrset import ANY, CNAME, TXT, A, RRset
 from tests.support.push.memory_target import (
     WWW,
     ZONE,
@@ -21,6 +32,7 @@ from tests.support.push.memory_target import (
     rrset,
     run_virtually,
 )
+from tests.support.push.rfc2136_client import no_guard
 
 OURS = "192.0.2.1"
 WITHDRAWN = "192.0.2.2"
@@ -49,12 +61,7 @@ class Client(MemoryClient):
 
 def push(client: Client, *rrsets: DesiredRRset, plan: int = 1, **options: Any) -> dict[Name, str]:
     """Deliver the RRsets, and return the error codes of those that failed."""
-
-    async def check_current() -> None:
-        pass
-
-    delivery = deliver(client, ZonePlan(ZONE, rrsets), DeliveryOptions(plan, **options), check_current)
-    result = run_virtually(delivery)
+    result = run_virtually(deliver(client, ZonePlan(ZONE, rrsets), DeliveryOptions(plan, **options), no_guard))
     return {name: error.code for (name, _), error in result.failed.items()}
 
 
@@ -168,3 +175,108 @@ def test_unreadable_rrset_fails_unless_an_unknown_type_is_removed(
     client = Client()
     client.read = AsyncMock(return_value={(WWW, A): PushError("permanent", code, "no", scope="records")})
     assert push(client, DesiredRRset(WWW, A, 60, rdatas)) == failed
+
+
+MAIL = from_text("mail", ZONE)
+DESIRED_MAIL = DesiredRRset(MAIL, A, 60, addresses(OURS))
+
+
+def test_contended_name_does_not_stop_others() -> None:
+    class ContendedClient(Client):
+        async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
+            if any(change.name == WWW for change in replacements):
+                raise PushError("conflict", "conflict", "somebody was faster")
+            await super().replace(zone, replacements)
+
+    client = ContendedClient()
+    assert push(client, DESIRED_MAIL, DESIRED) == {WWW: "contended"}
+    assert client.server.rdatas(MAIL) == addresses(OURS)
+
+
+@pytest.mark.parametrize(("rrsets", "failed_name"), [((), sentinel_name(ZONE)), ((DESIRED,), WWW)])
+def test_key_that_may_not_write_the_fence_fails(rrsets: tuple[DesiredRRset, ...], failed_name: Name) -> None:
+    client = Client()
+    client.server.refused.add(sentinel_name(ZONE))
+    assert push(client, *rrsets, fence=True) == {failed_name: "refused"}
+
+
+def test_glue_of_our_delegation_is_sent_again_after_a_conflict() -> None:
+    class OvertakenClient(Client):
+        async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
+            self.server.put(rrset("ns.www", "A", FOREIGN))
+            await super().replace(zone, replacements)
+
+    delegation = rrset("www", "NS", "ns.www")
+    glue = DesiredRRset(from_text("ns.www", ZONE), A, 60, addresses(OURS))
+    client = OvertakenClient(delegation)
+    assert push(client, DesiredRRset(WWW, delegation.type, 60, delegation.rdatas), glue) == {}
+    assert client.server.rdatas(glue.name) == addresses(OURS, FOREIGN)
+
+
+def test_refused_type_does_not_stop_the_addresses_at_its_name() -> None:
+    class AddressClient(Client):
+        async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
+            if any(change.type != A for change in replacements):
+                raise PushError("permanent", "refused", "only addresses", scope="records")
+            await super().replace(zone, replacements)
+
+    client = AddressClient()
+    assert push(client, DESIRED, make_desired("TXT", "publish")) == {WWW: "refused"}
+    assert client.server.rdatas() == addresses(OURS)
+
+
+def test_fence_goes_with_each_message_and_counts_for_its_size() -> None:
+    client = Client()
+    client.batch_max = 2
+    rrsets = [DesiredRRset(from_text(name, ZONE), A, 60, addresses(OURS)) for name in "abcdef"]
+    assert push(client, *rrsets, fence=True) == {}
+    assert client.server.updates == [("ns1", 2)] * 6
+
+
+@pytest.mark.parametrize(("raise_fence", "plan"), [(True, 2), (False, 1)])
+def test_new_plan_raises_the_fence_even_if_no_record_changes(raise_fence: bool, plan: int) -> None:
+    """Otherwise a delayed update could undo it. A mere reading of the target leaves the fence alone."""
+    client = Client()
+    push(client, DESIRED, plan=1, fence=True)
+    for _ in range(2):
+        push(client, DESIRED, plan=2, fence=True, raise_fence=raise_fence)
+    assert plan_of(client.server.rrsets[sentinel_name(ZONE), TXT]) == plan
+    assert len(client.server.updates) == plan
+
+
+@pytest.mark.parametrize("text", ["rank=9", "plan=x", "plan=" + "9" * 20])
+def test_unreadable_fence_stops_nothing(text: str) -> None:
+    assert push(Client(rrset("_quorumdns", "TXT", text)), DESIRED, fence=True) == {}
+
+
+def test_change_that_cannot_be_read_back_fails() -> None:
+    client = Client()
+    error = PushError("permanent", "unreadable", "no", scope="records")
+    client.read = AsyncMock(side_effect=[{}, {(WWW, A): error}])
+    assert push(client, DESIRED) == {WWW: "unreadable"}
+
+
+def test_refused_records_take_turns_after_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise the refusals could use up each delivery before a failover is sent."""
+    monkeypatch.setattr(delivery, "REFUSED_MAX", 1)
+    client = Client()
+    client.batch_max = 1
+    refused = [DesiredRRset(from_text(name, ZONE), A, 60, addresses(OURS)) for name in ("a", "b")]
+    client.server.refused = {desired.name for desired in refused}
+    suspects: Suspects = {}
+    for attempt in (1, 2, 3):
+        run_virtually(
+            deliver(client, ZonePlan(ZONE, (*refused, DESIRED)), DeliveryOptions(1), no_guard, suspects)
+        )
+        assert client.server.refusals == attempt
+    assert client.server.rdatas() == addresses(OURS)
+
+
+def test_replaced_records_beyond_the_limit_count_for_their_zone(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The report must fit into a log entry."""
+    monkeypatch.setattr(delivery, "FORMER_MAX", 1)
+    client = Client(rrset("mail", "A", WITHDRAWN, ttl=300), rrset("www", "A", WITHDRAWN, ttl=900))
+    former: FormerTtls = {}
+    plan = ZonePlan(ZONE, (DESIRED_MAIL, DESIRED))
+    run_virtually(deliver(client, plan, DeliveryOptions(1, "name"), no_guard, former=former))
+    assert former == {(ZONE, MAIL, A, *addresses(WITHDRAWN)): 300, (ZONE, ZONE, ANY, b""): 900}

@@ -262,6 +262,15 @@ def test_deleted_zone_stays_on_target() -> None:
     assert log.state.deliveries["far"].removed_records == ()
 
 
+def test_deleted_zone_keeps_its_records_beside_one_that_was_deleted_before() -> None:
+    log = Log(TARGET.put(target(records="all")), zones=True)
+    text = rrset("www", "TXT", "text")
+    log.do(ChangeZone(ZONE, (PutRRset(text),)), PutService(service("192.0.2.1")))
+    present = sync(log)
+    log.do(DeleteService(WWW), DeleteZone(ZONE))
+    assert (WWW, text.type) in apply_desired(present, desired_of(log))
+
+
 def test_records_of_a_deleted_zone_are_remembered_across_pushes() -> None:
     log = Log(TARGET.put(target(records="all")), zones=True)
     log.do(*step("static", 1))

@@ -189,6 +189,32 @@ def test_each_name_is_proved_once_and_then_one_with_each_full_reading() -> None:
     run_pushers(scenario)
 
 
+@pytest.mark.parametrize("has_fence", [False, True])
+def test_only_what_a_failover_changes_is_proved(has_fence: bool) -> None:
+    """A key may be limited to these records, and must not cause a warning then."""
+    disabled = [rrset("www", "TXT", "text"), rrset("mail", "A", "192.0.2.25")]
+    log = Log(
+        PutService(service("192.0.2.1")),
+        ChangeZone(ZONE, tuple(PutRRset(structs.replace(record, disabled=True)) for record in disabled)),
+        TARGET.put(target(records="all", ownership="name", fence=has_fence)),
+        zones=True,
+    )
+    nodes = run_pushers(lambda nodes: until(nodes.is_synced, "synced"), log)
+    assert nodes.server.proofs == ([WWW, from_text("_quorumdns", ZONE)] if has_fence else [WWW])
+
+
+def test_warning_about_a_refused_failover_ends_with_its_service() -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        nodes.server.put(rrset("shop", "A", "192.0.2.9", ttl=5))
+        nodes.server.refused = {SHOP}
+        nodes.log.do(PutService(service("192.0.2.9", fqdn=SHOP, ttl=5)))
+        await until(lambda: state_of(nodes.pushers[SECOND]) == "partial", "reported")
+        nodes.log.do(DeleteService(SHOP, keep_records=True))
+        await until(nodes.is_synced, "synced", 70, every_s=1)
+
+    run_pushers(scenario)
+
+
 @pytest.mark.parametrize(("type_", "address"), [("A", "192.0.2.9"), ("AAAA", "2001:db8::9")])
 def test_name_that_the_key_may_not_change_is_reported_although_it_is_right(type_: str, address: str) -> None:
     async def scenario(nodes: PusherNodes) -> None:
@@ -222,6 +248,28 @@ def test_undo_removes_only_a_name_that_the_push_created(had_name: bool) -> None:
         assert ("--keep-records" in str(plan.differences)) == had_name
 
     run_pushers(scenario)
+
+
+@pytest.mark.parametrize("history", ["created", "replaced", "repaired"])
+def test_undo_knows_whether_the_target_had_a_name_that_we_own(history: str) -> None:
+    """It had one even if the push has deleted its only record, or if somebody deletes ours later."""
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        if history != "created":
+            nodes.server.put(rrset("shop", "AAAA", "2001:db8::9"))
+        index = nodes.log.do(PutService(service("192.0.2.9", fqdn=SHOP))).result.index
+        await until(nodes.is_synced, "pushed")
+        if history == "repaired":
+            nodes.server.rrsets.clear()
+            nodes.pushers[FIRST].refresh("far")
+            await asyncio.sleep(1)
+
+        entry = find_entry(nodes.log.state.audit, index)
+        assert entry is not None
+        assert bool(plan_undo(nodes.log.state, entry, lambda: None).steps) == (history == "created")
+
+    run_pushers(scenario, with_target("192.0.2.1", ownership="name"))
 
 
 def test_warning_about_the_negative_ttl_follows_the_soa_of_the_target() -> None:

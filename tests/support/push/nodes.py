@@ -5,6 +5,9 @@ from collections.abc import Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Any
 
+import pytest
+
+from node.push.errors import PushError
 from node.push.pusher import Pusher
 from node.push.settings import PusherSettings
 from node.state.model.command import Command
@@ -97,3 +100,21 @@ def run_pushers(
 
     run_virtually(main())
     return nodes
+
+
+def watch_calls(
+    monkeypatch: pytest.MonkeyPatch, method: str, delay_s: float = 0, error: PushError | None = None
+) -> list[float]:
+    """Return a list that gets the time of each call of a client's method, which may be slow or fail."""
+    original = getattr(MemoryClient, method)
+    times = []
+
+    async def call(*arguments: Any) -> Any:
+        times.append(asyncio.get_running_loop().time())
+        await asyncio.sleep(delay_s)
+        if error is not None:
+            raise error
+        return await original(*arguments)
+
+    monkeypatch.setattr(MemoryClient, method, call)
+    return times

@@ -1,0 +1,197 @@
+"""Targets that fail in only one zone, for one name, or for one kind of request; in virtual time."""
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from node.push import write_proofs
+from node.push.errors import PushError
+from node.state.apply.push_targets import TARGET
+from node.state.model.command import Command, PutService, PutZone
+from node.zone.name import Name, from_text
+from raft.proposal import NotCommitted, Outcome
+from tests.support.push.memory_target import (
+    NODES,
+    SETTINGS,
+    WWW,
+    ZONE,
+    Log,
+    MemoryClient,
+    MemoryServer,
+    addresses,
+    rrset,
+    run_virtually,
+    service,
+    state_and_reason,
+    state_of,
+    target,
+    until,
+    with_target,
+)
+from tests.support.push.nodes import FIRST, SECOND, PusherNodes, run_pushers, watch_calls
+
+OTHER_ZONE = from_text("example.net")
+OTHER_WWW = from_text("www", OTHER_ZONE)
+REFUSAL = PushError("permanent", "refused", "the zone is refused", scope="zone")
+
+
+def with_two_zones() -> Log:
+    log = with_target("192.0.2.1", zones=(ZONE, OTHER_ZONE))
+    other = replace(service("192.0.2.8", "192.0.2.9", fqdn=OTHER_WWW), zone=OTHER_ZONE)
+    log.do(PutZone(OTHER_ZONE, SETTINGS), PutService(other))
+    return log
+
+
+def refuse_other_zone(monkeypatch: pytest.MonkeyPatch, method: str) -> None:
+    original = getattr(MemoryClient, method)
+
+    async def call(client: MemoryClient, zone: Name, *arguments: Any) -> Any:
+        if zone == OTHER_ZONE:
+            raise REFUSAL
+        return await original(client, zone, *arguments)
+
+    monkeypatch.setattr(MemoryClient, method, call)
+
+
+def hide_serials(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Most providers show none, so asking for one makes no request."""
+    monkeypatch.setattr(MemoryClient, "serial", lambda *_: asyncio.sleep(0))
+
+
+def run_alone(scenario: Callable[[PusherNodes], Awaitable[None]], log: Log, **settings: Any) -> None:
+    """Run a scenario in which only the first node is running."""
+    nodes = PusherNodes(log, MemoryServer(), **settings)
+    nodes.reachable = {FIRST}
+
+    async def main() -> None:
+        async with nodes.running(FIRST):
+            await scenario(nodes)
+
+    run_virtually(main())
+
+
+def test_failover_in_a_refused_zone_is_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        refuse_other_zone(monkeypatch, "replace")
+        nodes.log.vote("192.0.2.8", up=False, fqdn=OTHER_WWW)
+        await asyncio.sleep(1)
+        assert state_of(nodes.pushers[FIRST]) == "partial"
+        monkeypatch.undo()
+        await until(nodes.is_synced, "synced", 2)
+        assert nodes.server.rdatas(OTHER_WWW) == addresses("192.0.2.9")
+
+    run_alone(scenario, with_two_zones())
+
+
+def test_target_is_synced_as_soon_as_it_takes_a_refused_name() -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        nodes.server.refused = {WWW}
+        nodes.log.do(PutService(service("192.0.2.2")))
+        await until(lambda: state_of(nodes.pushers[FIRST]) == "partial", "reported")
+        nodes.server.refused = set()
+        await until(nodes.is_synced, "synced", 2)
+
+    run_alone(scenario, with_target("192.0.2.1"))
+
+
+def test_rate_limit_stops_the_requests_for_all_zones(monkeypatch: pytest.MonkeyPatch) -> None:
+    times = watch_calls(
+        monkeypatch, "read", error=PushError("retryable", "rate", "slow down", retry_after_s=45)
+    )
+    run_alone(lambda _: asyncio.sleep(5), with_two_zones())
+    assert len(times) == 1
+
+
+def test_status_names_the_latest_cause_even_if_its_first_report_is_lost(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        pusher = nodes.pushers[FIRST]
+        propose = pusher._propose
+
+        async def lose_report(_command: Command) -> Outcome:
+            pusher._propose = propose
+            return NotCommitted("no-leader", "no leader")
+
+        for code in ("closed", "silent"):
+            pusher._propose = lose_report
+            watch_calls(monkeypatch, "serial", error=PushError("retryable", code, code))
+            await until(lambda code=code: state_and_reason(pusher) == ("failing", code), "reported", 10, 0.1)
+
+    run_alone(scenario, with_target("192.0.2.1"))
+
+
+def test_failure_of_another_node_makes_the_assigned_one_read_a_provider(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        nodes.server.unreachable_for = set(NODES)
+        nodes.pushers[SECOND].refresh("far")
+        await until(lambda: state_of(nodes.pushers[SECOND]) == "failing", "failing", 50, 1)
+
+    hide_serials(monkeypatch)
+    run_pushers(scenario)
+
+
+def test_slow_server_is_tested_without_missing_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        await asyncio.sleep(8)
+        assert nodes.attempts == [True]
+        assert len(nodes.server.proofs) == 1
+
+    monkeypatch.setattr(write_proofs, "AT_ONCE", 1)
+    watch_calls(monkeypatch, "prove_writes", delay_s=5)
+    run_alone(scenario, with_two_zones(), attempt_s=7)
+
+
+def test_stopped_node_pushes_nothing() -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        await nodes.pushers[FIRST].stop()
+        nodes.log.vote("192.0.2.1", up=False)
+        await asyncio.sleep(2)
+        assert nodes.server.updates == []
+
+    run_alone(scenario, with_target("192.0.2.1"))
+
+
+def compare(log: Log, server: MemoryServer) -> list[tuple[Name, str]]:
+    """Return the names that ``qdns push diff`` lists, each with its problem."""
+    comparison = run_virtually(PusherNodes(log, server).pushers[FIRST].diff("far"))
+    assert comparison.other_addresses == []
+    return [(change.name, change.problem) for _, change in comparison.changes]
+
+
+def test_diff_lists_a_refused_zone_beside_the_changes_of_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    refuse_other_zone(monkeypatch, "read")
+    server = MemoryServer()
+    server.put(rrset("www", "A", "192.0.2.1", ttl=3600))
+    assert compare(with_two_zones(), server) == [(WWW, ""), (OTHER_ZONE, str(REFUSAL))]
+
+
+def test_diff_lists_a_record_that_is_blocked(monkeypatch: pytest.MonkeyPatch) -> None:
+    cname = rrset("www", "CNAME", "example.net.")
+    monkeypatch.setattr(MemoryClient, "read", lambda *_: asyncio.sleep(0, {(WWW, cname.type): cname}))
+    ((_, problem),) = compare(with_target("192.0.2.1"), MemoryServer())
+    assert "is a CNAME on the server" in problem
+
+
+@pytest.mark.parametrize(
+    ("zones", "error", "is_raised"),
+    [((ZONE,), REFUSAL, True), ((), REFUSAL, False), ((), PushError("retryable", "silent", "silent"), True)],
+)
+def test_diff_without_records_finds_a_dead_provider(
+    monkeypatch: pytest.MonkeyPatch, zones: tuple[Name, ...], error: PushError, is_raised: bool
+) -> None:
+    """A target without a list of zones need not have each of ours."""
+    hide_serials(monkeypatch)
+    watch_calls(monkeypatch, "read", error=error)
+    log = Log(TARGET.put(target(zones=zones)), zones=True)
+    with pytest.raises(PushError) if is_raised else contextlib.nullcontext():
+        compare(log, MemoryServer())

@@ -1,0 +1,252 @@
+"""Settings and responses that only some DNS providers have."""
+
+import asyncio
+import contextlib
+import json
+from typing import Any
+from urllib.parse import urlsplit
+
+import dns.rcode
+import pytest
+import requests
+
+from node.cluster.cluster_tables import token_key
+from node.config.tsig import TsigSecret
+from node.push.clients import create_client
+from node.push.delivery import DeliveryOptions, DeliveryResult, PushClient, deliver
+from node.push.desired_rrsets import DesiredRRset, ZonePlan
+from node.push.errors import PushError
+from node.push.providers import http_client
+from node.push.settings import PusherSettings
+from node.state.model.command_types import Target
+from node.zone.name import Name, from_text
+from tests.node.push.fakes import FAKES, Answer, Fake, FakeHetzner, FakePowerDns
+from tests.support.push.memory_name_server import MemoryNameServer
+from tests.support.push.memory_target import WWW, ZONE, A, addresses, run_virtually, target
+from tests.support.push.rfc2136_client import desired, no_guard
+from tests.support.push.servers import KEY_NAME, SECRET
+
+WWW_KEY = ("www.example.org", "A")
+SOA_KEY = ("example.org", "SOA")
+FAILOVER = desired("192.0.2.2", known=("192.0.2.1",), ttl=3600)
+
+
+def connect(monkeypatch: pytest.MonkeyPatch, kind: str, fake: Fake) -> PushClient:
+    """Return a client that calls the fake without sockets and threads, so that virtual time works."""
+
+    def fetch(method: str, url: str, _limits: object, **options: Any) -> requests.Response:
+        query = {name: str(value) for name, value in (options["query"] or {}).items()}
+        body = options["json"] or options["body"]
+        status, headers, data = fake.handle(method, urlsplit(url).path, query, options["headers"], body)
+        response = requests.Response()
+        response.status_code = status
+        response.headers.update(headers)
+        response._content = (
+            b"" if data is None else data if isinstance(data, bytes) else json.dumps(data).encode()
+        )
+        return response
+
+    async def call_here(_subject: object, call: Any) -> Any:
+        return call()
+
+    monkeypatch.setattr(http_client, "fetch", fetch)
+    monkeypatch.setattr(http_client, "run_in_own_thread", call_here)
+    monkeypatch.setattr(fake, "is_allowed", lambda *_: True)
+    definition = Target("far", kind, url="https://api.test", token="far")
+    return create_client(definition, PusherSettings(tokens={token_key(definition): fake.token}))
+
+
+def push(client: PushClient, *rrsets: DesiredRRset, zone: Name = ZONE) -> DeliveryResult:
+    with contextlib.closing(client):
+        return run_virtually(deliver(client, ZonePlan(zone, rrsets), DeliveryOptions(1), no_guard))
+
+
+def with_old_address(kind: str) -> Fake:
+    fake = FAKES[kind]()
+    fake.put(*WWW_KEY, 3600, ["192.0.2.1"])
+    return fake
+
+
+def answer_writes(monkeypatch: pytest.MonkeyPatch, fake: Fake, answer: Answer) -> None:
+    original = fake.answer
+    monkeypatch.setattr(
+        fake, "answer", lambda method, *rest: original(method, *rest) if method == "GET" else answer
+    )
+
+
+def edit_listings(monkeypatch: pytest.MonkeyPatch, fake: Fake, old: str, new: str) -> None:
+    """Replace a part of the JSON in each response."""
+    original = fake.answer
+
+    def answer(*arguments: Any) -> Answer:
+        status, headers, data = original(*arguments)
+        return status, headers, json.loads(json.dumps(data).replace(old, new))
+
+    monkeypatch.setattr(fake, "answer", answer)
+
+
+class PowerDnsZone(FakePowerDns):
+    """A zone with the serial 7 and these settings. It leaves the serial to the client."""
+
+    def __init__(self, **settings: Any) -> None:
+        super().__init__()
+        self.settings = settings
+        self.put(*SOA_KEY, 60, ["ns1.example.org. host.example.org. 7 3600 600 86400 30"])
+
+    def answer(self, method: str, path: str, query: dict[str, str], body: Any) -> Answer:
+        status, headers, data = super().answer(method, path, query, body)
+        return status, headers, (data | {"serial": 7} | self.settings if status == 200 else data)
+
+
+@pytest.mark.parametrize(
+    ("settings", "serial", "waited_s"),
+    [
+        ({"kind": "Native"}, 7, 0),
+        ({"kind": "Native", "soa_edit_api": "EPOCH"}, 7, 0),
+        ({"kind": "Master"}, 8, 0),
+        ({"kind": "Primary", "edited_serial": 100}, 101, 0),
+        ({"kind": "Master", "soa_edit_api": "DEFAULT"}, 7, 0),
+        ({"kind": "Master", "soa_edit_api": "INCREASE"}, 7, 0),
+        ({"kind": "Master", "soa_edit_api": "INCREASE", "edited_serial": 100}, 101, 0),
+        ({"kind": "Master", "soa_edit_api": "EPOCH"}, 7, 1),
+    ],
+    ids=str,
+)
+def test_secondaries_of_powerdns_learn_of_a_push(
+    monkeypatch: pytest.MonkeyPatch, settings: dict[str, Any], serial: int, waited_s: int
+) -> None:
+    """We raise the serial unless PowerDNS does. With EPOCH it does so only once a second."""
+    fake = PowerDnsZone(**settings)
+    client = connect(monkeypatch, "powerdns", fake)
+
+    async def time_push() -> float:
+        loop = asyncio.get_running_loop()
+        start_s = loop.time()
+        await deliver(client, ZonePlan(ZONE, (FAILOVER,)), DeliveryOptions(1), no_guard)
+        return loop.time() - start_s
+
+    assert run_virtually(time_push()) == waited_s
+    assert fake.rrsets[WWW_KEY] == (3600, ["192.0.2.2"])
+    assert int(fake.rrsets[SOA_KEY][1][0].split()[2]) == serial
+    assert any(request.endswith("/notify") for request in fake.requests) == (settings["kind"] != "Native")
+
+
+@pytest.mark.parametrize(("kind", "expected"), [("powerdns", 30), ("route53", 30), ("gandi", None)])
+def test_negative_ttl_is_known_where_users_can_change_the_soa(
+    monkeypatch: pytest.MonkeyPatch, kind: str, expected: int | None
+) -> None:
+    fake = FAKES[kind]()
+    client = connect(monkeypatch, kind, fake)
+    assert run_virtually(client.negative_ttl(ZONE)) is None
+    fake.rrsets = PowerDnsZone().rrsets
+    assert run_virtually(client.negative_ttl(ZONE)) == expected
+
+
+@pytest.mark.parametrize(
+    ("kind", "enabled", "disabled"),
+    [("powerdns", '"disabled": false', '"disabled": true'), ("dynu", '"state": true', '"state": false')],
+)
+def test_disabled_record_is_not_taken_for_a_published_one(
+    monkeypatch: pytest.MonkeyPatch, kind: str, enabled: str, disabled: str
+) -> None:
+    fake = with_old_address(kind)
+    edit_listings(monkeypatch, fake, enabled, disabled)
+    assert run_virtually(connect(monkeypatch, kind, fake).read(ZONE, [(WWW, A)])) == {}
+
+
+@pytest.mark.parametrize(("kind", "automatic"), [("cloudflare", "1"), ("hetzner", "null")])
+def test_automatic_ttl_is_no_difference(monkeypatch: pytest.MonkeyPatch, kind: str, automatic: str) -> None:
+    fake = with_old_address(kind)
+    edit_listings(monkeypatch, fake, '"ttl": 3600', f'"ttl": {automatic}')
+    assert push(connect(monkeypatch, kind, fake), desired("192.0.2.1")) == DeliveryResult()
+
+
+@pytest.mark.parametrize("kind", FAKES)
+def test_failover_leaves_other_records_of_a_large_zone(monkeypatch: pytest.MonkeyPatch, kind: str) -> None:
+    """The client lists the whole zone."""
+    fake = with_old_address(kind)
+    fake.put("www.example.org", "TXT", 3600, ['"text"'])
+    fake.put("mail.example.org", "A", 3600, ["192.0.2.1"])
+    fake.put("mail.example.org", "MX", 3600, ["a form that we cannot read"])
+    expected = fake.rrsets | {WWW_KEY: (3600, ["192.0.2.2"])}
+    absent = [desired(name=f"gone{number}") for number in range(5)]
+    assert push(connect(monkeypatch, kind, fake), *absent, FAILOVER).failed == {}
+    assert fake.rrsets == expected
+
+
+def test_route53_gets_no_empty_request_for_a_large_service(monkeypatch: pytest.MonkeyPatch) -> None:
+    texts = [f"192.0.2.{number}" for number in range(250)]
+    fake = FAKES["route53"]()
+    fake.put(*WWW_KEY, 3600, texts)
+    assert push(connect(monkeypatch, "route53", fake), desired(*texts[1:], known=(texts[0],))).failed == {}
+    assert sum(request.startswith("POST") for request in fake.requests) == 1
+
+
+def test_many_records_are_read_with_one_request(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Providers ration requests."""
+    fake = FAKES["gandi"]()
+    push(connect(monkeypatch, "gandi", fake), *(desired(name=f"gone{number}") for number in range(20)))
+    assert len(fake.requests) == 1
+
+
+@pytest.mark.parametrize("status", [400, 403, 409, 500, 501])
+def test_refused_write_fails_only_its_records(monkeypatch: pytest.MonkeyPatch, status: int) -> None:
+    fake = with_old_address("gandi")
+    answer_writes(monkeypatch, fake, (status, {}, {"message": "no"}))
+    assert list(push(connect(monkeypatch, "gandi", fake), FAILOVER).failed) == [(WWW, A)]
+
+
+@pytest.mark.parametrize(
+    ("kind", "answer", "code"),
+    [
+        ("gandi", (401, {}, None), "token"),
+        ("gandi", (429, {}, None), "rate"),
+        ("gandi", (503, {}, None), "server-failure"),
+        ("cloudflare", (429, {}, {"success": False, "errors": [{"code": 971}]}), "rate"),
+        ("route53", (429, {}, None), "rate"),
+        ("route53", (400, {}, b"<E><Error><Code>Throttling</Code></Error></E>"), "rate"),
+    ],
+)
+def test_other_errors_of_a_write_end_the_push(
+    monkeypatch: pytest.MonkeyPatch, kind: str, answer: Answer, code: str
+) -> None:
+    """Otherwise the node would try each record, although the provider has asked it to wait."""
+    fake = with_old_address(kind)
+    answer_writes(monkeypatch, fake, answer)
+    with pytest.raises(PushError) as caught:
+        push(connect(monkeypatch, kind, fake), FAILOVER)
+    assert (caught.value.code, caught.value.scope) == (code, "target")
+
+
+def test_removal_that_another_node_has_just_made_is_no_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    class OvertakenHetzner(FakeHetzner):
+        def answer(self, method: str, *rest: Any) -> Answer:
+            if method == "DELETE":
+                self.rrsets.clear()
+            return super().answer(method, *rest)
+
+    fake = OvertakenHetzner()
+    fake.put(*WWW_KEY, 3600, ["192.0.2.1"])
+    assert push(connect(monkeypatch, "hetzner", fake), desired(known=("192.0.2.1",))).failed == {}
+
+
+@pytest.mark.parametrize("kind", FAKES)
+def test_zone_that_the_provider_lacks_is_not_written_into_its_parent(
+    monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
+    fake = FAKES[kind]()
+    zone = from_text("sub", ZONE)
+    record = DesiredRRset(from_text("www", zone), A, 3600, addresses("192.0.2.1"))
+    with pytest.raises(PushError) as caught:
+        push(connect(monkeypatch, kind, fake), record, zone=zone)
+    assert (caught.value.code, caught.value.scope) == ("no-zone", "zone")
+    assert fake.rrsets == {}
+
+
+def test_updates_are_signed_with_the_key_of_the_target(monkeypatch: pytest.MonkeyPatch) -> None:
+    server = MemoryNameServer(monkeypatch)
+    server.find_error = lambda request: dns.rcode.NOERROR if request.had_tsig else dns.rcode.REFUSED
+    settings = PusherSettings(tsig={KEY_NAME: TsigSecret("hmac-sha256", SECRET)})
+    assert push(create_client(target(tsig=KEY_NAME), settings), FAILOVER).failed == {}
+    with pytest.raises(PushError, match="this node has no TSIG key"):
+        create_client(target(tsig="other"), settings)

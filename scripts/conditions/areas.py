@@ -47,7 +47,8 @@ AREAS = {
         "tests/node/health tests/failover tests/node/config/test_checks.py tests/node/dns/test_selection.py "
         "tests/node/api/test_*service*.py tests/node/state/test_*service*.py tests/node/*/test_overrides.py "
         "tests/node/state/test_health*.py tests/node/state/test_host*.py tests/node/state/test_*outages.py "
-        "tests/node/state/test_worse*.py",
+        "tests/node/state/test_worse*.py tests/node/api/test_first_addresses.py "
+        "tests/node/api/test_check_previews.py tests/node/state/test_followed_ttls.py",
     ),
     "push": Area(
         "node/push",

@@ -73,6 +73,7 @@ ALL_OF_IPV6 = "new.cloud.test gets 100% of the AAAA answers, but 5% of the A ans
         ({"selection": "sticky", "endpoints": [OLD, NEW | {"address": "six.cloud.test"}]}, "5% of the weight"),
         ({"selection": "weighted", "endpoints": [OLD, NEW], "family": "ipv4"}, ""),
         ({"selection": "weighted", "endpoints": [OLD | {"weight": 1}, NEW | {"weight": 9}]}, ""),
+        ({"selection": "weighted", "endpoints": [NEW | {"weight": 0}]}, ""),
         ({"selection": "weighted", "endpoints": ["old.cloud.test", "six.cloud.test"]}, ""),
         (
             {

@@ -8,14 +8,17 @@ from node.health.check import (
     OPTIONS,
     BadCheck,
     Check,
+    CredentialScope,
     Part,
     describe_check,
+    describe_hosts,
     read_check,
     require_pattern,
     with_options,
     write_check,
 )
 from node.health.verdict import Rule, read_rule, write_rule
+from node.health.written_options import list_options, list_public_options
 from node.util.fields import hide_secrets, to_data
 from node.zone.name import from_text
 
@@ -136,10 +139,54 @@ def test_public_check_has_no_secrets() -> None:
     assert to_data(usual) == public_check(usual)
 
 
-def test_messages_hide_passwords() -> None:
+@pytest.mark.parametrize(
+    "text",
+    [
+        "http://admin:hunter2@www.example.com/",
+        "admin:hunter2@www.example.com:80",
+        "http://www.example.com/hunter2",
+        "http://{}:0/?token=hunter2",
+    ],
+)
+def test_messages_hide_passwords(text: str) -> None:
     with pytest.raises(BadCheck) as caught:
-        read_check("http://admin:hunter2@www.example.com/")
+        read_check(text)
     assert "hunter2" not in f"{caught.value} {caught.value.suggestion}"
+
+
+def test_options_for_readers_have_no_secrets() -> None:
+    check = Check("http", 80, "/?token=hunter2", method="HEAD", headers=(("Host", "hunter2"),))
+    assert list_options(to_data(check)) == {
+        "method": "HEAD",
+        "header Host": "hunter2",
+        "query string": "token=hunter2",
+    }
+    assert list_public_options(to_data(check)) == {"method": "HEAD", "header Host": "(hidden)"}
+    assert describe_hosts(check, from_text("www.example.org")) == "as in its Host header"
+
+
+def test_parts_count_as_single_checks() -> None:
+    """The share of a limited client is charged for each."""
+    parts = [Check("tcp", 22), Check("icmp", 0)]
+    assert Check("composite", 0, parts=tuple(map(Part, parts))).single_checks == parts
+
+
+@pytest.mark.parametrize(
+    ("secret", "check", "is_usable"),
+    [
+        ("password", Check("http", 80, follow_redirects=False, headers=(("Accept", "*/*"),)), True),
+        ("password", Check("https", 443, headers=(("Authorization", "Bearer x"),)), False),
+        ("certificate", Check("https", 443, follow_redirects=False, headers=(("Authorization", "x"),)), True),
+        ("certificate", Check("tls", 443), True),
+        ("certificate", Check("http", 80), True),
+        ("certificate", Check("http", 80, follow_redirects=False), False),
+    ],
+)
+def test_credentials_need_a_check_that_can_send_them(secret: str, check: Check, is_usable: bool) -> None:
+    scope = CredentialScope(
+        ("*",), has_authorization=secret == "password", has_certificate=secret == "certificate"
+    )
+    assert (scope.problem(check, from_text("www.example.org")) is None) == is_usable
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,8 @@ from typing import Any
 import pytest
 
 from node.health.fail_open import FailOpen
-from node.health.selection import EndpointFacts, Selection, select, split_families
+from node.health.flap_damping import Failback
+from node.health.selection import EndpointFacts, Selection, family_service, select, split_families
 from node.health.service import HostName
 from tests.support.state.machine import service
 
@@ -18,7 +19,11 @@ WEB = "web.test"
 CDN = "cdn.test"
 STANDBY = {"mode": "active-standby"}
 HALF = {"fail_open": FailOpen(50)}
+ALL = {"fail_open": FailOpen(100)}
+TWO = {"fail_open": FailOpen(2, "endpoints")}
+MANUAL = {"failback": Failback("manual")}
 FALLBACK = {"when_down": "fallback", "fallback": (C,)}
+PUBLISHED_FALLBACK = FALLBACK | {"fallback": (A,)}
 NAMED_FALLBACK = {"when_down": "fallback", "fallback": (HostName(CDN),)}
 CNAME = {"answer": "cname"}
 WEIGHTED = {"selection": "weighted"}
@@ -62,19 +67,25 @@ CASES: dict[str, tuple[dict[str, Any], list[EndpointFacts], list[str]]] = {
     "1 unresolved": ({}, [up("lb.test", is_unresolved=True), up(B)], [B]),
     "2 beside one that is up": ({}, [up(A), new(B)], [A]),
     "2 beside a fallback": (FALLBACK, [down(A), new(B)], [C]),
-    "2 beside a published fallback": (FALLBACK | {"fallback": (A,)}, [new(B)], [A]),
+    "2 beside a published fallback": (PUBLISHED_FALLBACK, [new(B)], [A]),
     "2 in DNS already": (FALLBACK, [new(A), down(B)], [A]),
     "2 in DNS already, and a fallback too": (
         FALLBACK | {"fallback": (HostName("lb.test"), A, C)},
         [EndpointFacts(A, is_new=True, host="lb.test")],
         [A],
     ),
+    "2 in DNS beside the fallback": (
+        FALLBACK | {"fallback": (HostName("lb.test"), C)},
+        [new(A)],
+        ["lb.test", C],
+    ),
     "2 fallback without an address": (NAMED_FALLBACK, [new(B)], [B]),
     "2 fallback with an address": (FALLBACK | {"fallback": (HostName(CDN), C)}, [new(B)], [CDN, C]),
     "2 fallback of a CNAME": (CNAME | NAMED_FALLBACK, [new(WEB)], [CDN]),
     "2 beside one that is forced up": ({}, [down(A, override="up"), new(B)], [A]),
     "2 forced up": ({}, [up(A), down(B, is_new=True, override="up")], [A, B]),
-    "3": ({"fail_open": FailOpen(100)}, [up(A, host="lb.test"), down(IPV6, host="lb.test")], [A]),
+    "3": (ALL, [up(A, host="lb.test"), down(IPV6, host="lb.test")], [A]),
+    "3 only for host names": (ALL, [up(A), down(IPV6)], [A, IPV6]),
     "3 keeps dead IPv4": ({}, [down(A, host="lb.test"), up(IPV6, host="lb.test")], [A, IPV6]),
     "3 drained IPv4": ({}, [up(A, host=WEB, override="drain"), down(IPV6, host=WEB)], [IPV6]),
     "3 target has lost IPv4": (CNAME, [ipv6_target(WEB, lacks_ipv4=True), up(CDN, priority=2)], [CDN]),
@@ -91,11 +102,30 @@ CASES: dict[str, tuple[dict[str, Any], list[EndpointFacts], list[str]]] = {
     "4 on hold but forced up": ({}, [up(A), up(B, hold="flapping", override="up")], [A, B]),
     "4 on hold but needed": ({}, [down(A), up(B, hold="flapping")], [B]),
     "4 on hold but needed for IPv4": (STANDBY, [down(A), up(IPV6), up(B, priority=2, hold="flapping")], [B]),
+    "4 on hold but needed for the number": (TWO, [up(A), up(B, hold="flapping")], [A, B]),
+    "4 standby on hold": (
+        STANDBY,
+        [up(A, hold="flapping"), up(B, priority=2, hold="flapping", has_served=True)],
+        [A],
+    ),
+    "4 standby on hold, manual failback": (
+        STANDBY | MANUAL,
+        [up(A, hold="failback"), up(B, priority=2, hold="flapping", has_served=True)],
+        [B],
+    ),
+    "4 held and steady ones are enough": (
+        TWO | MANUAL,
+        [up(A, hold="failback"), up(B, hold="flapping", has_served=True), up(C)],
+        [B, C],
+    ),
     "5 all down": ({}, [down(A), down(B)], [A, B]),
     "5 below the share": (HALF, [up(A), down(B), down(C)], [A, B, C]),
+    "5 with a fallback": (ALL | FALLBACK, [up(A), down(B)], [A, B]),
+    "5 enough addresses": (HALF, [up(A, host=WEB), up(B, host=WEB), down(C), down(IPV6)], [A, B]),
     "5 host name counts once": (HALF, [up(A), down(B, host="lb.test"), down(C, host="lb.test")], [A]),
     "6": (STANDBY, [up(A), up(B, priority=2)], [A]),
     "6 in fail-open": (STANDBY | HALF, [down(A), down(B), up(C, priority=2)], [C]),
+    "6 in fail-open, only IPv6": (STANDBY | ALL, [down(IPV6), up(OTHER_IPV6, priority=2)], [OTHER_IPV6]),
     "6 without IPv4": (STANDBY, [down(A), up(IPV6), up(B, priority=2)], [B]),
     "6 first standby with IPv4": (STANDBY, [down(A), up(IPV6), up(B, priority=2), up(C, priority=3)], [B]),
     "6 drained IPv4": (STANDBY, [up(A, override="drain"), up(IPV6), up(B, priority=2)], [B]),
@@ -112,6 +142,7 @@ CASES: dict[str, tuple[dict[str, Any], list[EndpointFacts], list[str]]] = {
     "8 host name": ({"max_answers": 1}, [up(key, host=WEB) for key in (A, B, IPV6, OTHER_IPV6)], [A, IPV6]),
     "8 host name counts once": ({"max_answers": 2}, [up(A, host=WEB), up(IPV6, host=WEB), up(B)], [A, IPV6, B]),
     "8 CNAME": (CNAME, [up(WEB), up(CDN)], [WEB]),
+    "8 CNAME by site": (CNAME | {"prefer": "site"}, [up(WEB), up(CDN)], [WEB, CDN]),
     "8 CNAME by weight": (CNAME | WEIGHTED, [up(WEB), up(CDN)], [WEB, CDN]),
     "8 CNAME by weight, with a standby": (CNAME | WEIGHTED, [up(WEB), up(CDN, priority=2)], [WEB]),
     "9": ({}, [down(A), busy(B)], [B]),
@@ -131,6 +162,11 @@ CASES: dict[str, tuple[dict[str, Any], list[EndpointFacts], list[str]]] = {
     "11 no IPv6 fallback": (FALLBACK | {"fallback": (C, OTHER_IPV6)}, [down(A), up(IPV6)], [IPV6, C]),
     "11 active priority": (STANDBY, [down(A), up(IPV6), down(B, priority=2)], [A, IPV6]),
     "11 weight 0": (WEIGHTED, [up(A, weight=0), up(IPV6)], [A, IPV6]),
+    "11 any priority": ({"max_answers": 1}, [up(IPV6), up(A, priority=2)], [IPV6, A]),
+    "11 not beside IPv4": (HALF, [up(A), down(B), down(C), up(IPV6), up(OTHER_IPV6)], [A, IPV6, OTHER_IPV6]),
+    "13 new endpoint waits": (PUBLISHED_FALLBACK, [new(B), up(IPV6)], [IPV6, A]),
+    "13 no endpoint waits": (PUBLISHED_FALLBACK, [up(B, override="drain"), up(IPV6)], [IPV6]),
+    "13 IPv6 is enough": (STANDBY | PUBLISHED_FALLBACK, [up(IPV6), up(B, priority=2)], [IPV6]),
     "uncheckable": (FALLBACK, [down(A), unchecked(IPV6)], [C]),
     "uncheckable beside one that is up": ({}, [down(A), up(B), unchecked(IPV6)], [B, IPV6]),
     "uncheckable IPv4": (FALLBACK, [unchecked(A), down(IPV6)], [C]),
@@ -171,6 +207,10 @@ def test_reasons(rule: str, reasons: list[str]) -> None:
         ({}, [down(A)], {"is_down", "fail_open"}),
         (FALLBACK, [up(IPV6), down(A, priority=2)], {"is_down", "is_only_ipv4_down"}),
         (STANDBY, [up(IPV6), down(A, priority=2)], set()),
+        (FALLBACK, [down(B, is_new=True)], {"is_down"}),
+        (FALLBACK, [down(A), new(IPV6)], {"is_down"}),
+        ({}, [up(IPV6), down(A, is_new=True, is_outdated=True)], set()),
+        (FALLBACK, [up(IPV6), down(A, is_outdated=True)], {"is_down", "is_only_ipv4_down"}),
         (STANDBY, [up(IPV6), down(A)], {"is_down", "is_only_ipv4_down", "fail_open"}),
         (SEPARATE, [up(IPV6), down(A)], {"is_down", "is_only_ipv4_down", "fail_open"}),
     ],
@@ -182,6 +222,11 @@ def test_causes_of_alerts(settings: dict[str, Any], endpoints: list[EndpointFact
     } == alerts
 
 
+def test_host_name_without_an_address_keeps_no_outage_of_ipv4_open() -> None:
+    endpoints = [up(IPV6), down(WEB, is_unresolved=True)]
+    assert not select(service(IPV6, WEB), endpoints, had_lost_ipv4=True).is_down
+
+
 def test_each_endpoint_counts_once() -> None:
     selection = apply_rules({}, [up(A), up(B), down(C), down(WEB, is_unresolved=True)])
     assert selection.counted == 4
@@ -190,3 +235,4 @@ def test_each_endpoint_counts_once() -> None:
 
 def test_separate_families_are_like_two_services() -> None:
     assert split_families(service(A, IPV6, **SEPARATE)) == (service(A), service(IPV6))
+    assert family_service(service(A, IPV6, **SEPARATE), IPV6) == service(IPV6)

@@ -6,6 +6,7 @@ import pytest
 from node.health.check import CHECK_KINDS, Check, Part
 from node.health.fail_open import FailOpen
 from node.health.service import Endpoint, HostName, Service, canonical_address, find_endpoint, service_problem
+from node.health.verdict import Rule
 from node.zone.name import from_text
 
 FQDN = from_text("www.example.test")
@@ -70,6 +71,14 @@ BAD = {
         build(endpoints=[Endpoint(f"192.0.{n // 256}.{n % 256}") for n in range(257)]),
         "at most 256",
     ),
+    "a tag with a space": (build(endpoints=[Endpoint("192.0.2.1", tags=("rack 7",))]), "a tag is"),
+    "a fallback in another form": (build(when_down="fallback", fallback=("2001:DB8::1",)), "must be written"),
+    "a rule without its number": (build(rule=Rule("count")), "needs a number"),
+    "nodes without a check": (build(Check("none", 0), [Endpoint("192.0.2.1", probe_from=("n1",))]), "no check"),
+    "nodes for heartbeats": (
+        build(Check("push", 0), [Endpoint("192.0.2.1", probe_from=("n1",))]),
+        "heartbeats",
+    ),
     "ttl": (build(ttl=0), "ttl"),
     "interval": (build(interval_ms=99), "interval"),
     "timeout": (build(timeout_ms=60_001), "timeout"),
@@ -124,6 +133,7 @@ def test_limits():
     assert service_problem(low) is None
     assert service_problem(high) is None
     assert service_problem(build(endpoints=())) is None
+    assert service_problem(build(fail_open=FailOpen(256, "endpoints"))) is None
 
 
 def test_canonical_address():

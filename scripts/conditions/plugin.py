@@ -57,6 +57,7 @@ class MutantSearch:
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
         if session.testsfailed or not session.items:
             raise session.Interrupted("the tests could not be collected")
+        signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the running child is killed too
         self._record(session.items)
 
         outcomes: Counter[str] = Counter()
@@ -173,6 +174,7 @@ def _run_in_child(work: Callable[[BinaryIO], int], file: BinaryIO) -> int:
         code = 1
         try:
             os.setpgid(0, 0)
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
             code = work(file)
         except Exception:  # the parent gets only the exit code
             traceback.print_exc()

@@ -11,9 +11,10 @@ from node.config.tsig import TsigSecret
 from node.push.errors import Kind, PushError
 from node.push.settings import PusherSettings
 from node.state.apply.push_targets import TARGET
-from node.state.model.command import PutService
+from node.state.model.command import DeleteZone, PutService
 from node.state.model.command_types import ControlPush
 from tests.support.push.memory_target import (
+    ZONE,
     Log,
     MemoryServer,
     run_virtually,
@@ -117,3 +118,51 @@ def test_synced_target_is_read_again_with_a_new_secret(monkeypatch: pytest.Monke
         await until(lambda: times, "read with the new key", limit_s=10)
 
     run_pushers(scenario, with_target("192.0.2.1", tsig="push"))
+
+
+def test_check_of_an_idle_target_does_not_begin_the_minimum_interval() -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        await asyncio.sleep(31)
+        nodes.log.vote("192.0.2.1", up=False)
+        await until(lambda: len(nodes.server.rdatas()) == 1, "withdrawn", limit_s=1)
+
+    run_pushers(scenario, with_target("192.0.2.1", "192.0.2.2", min_interval_ms=30_000))
+
+
+@pytest.mark.parametrize("is_own_zone", [False, True])
+def test_first_push_with_a_fence_succeeds_at_once(is_own_zone: bool) -> None:
+    """It creates the sentinel, which is in no zone or service of the cluster."""
+    log = Log(PutService(service("192.0.2.1")), TARGET.put(target(fence=True)), zones=is_own_zone)
+    assert [report.ok for report in run_node(FIRST, log, 0.1).reports()] == [True]
+
+
+def test_target_without_zones_is_left_alone() -> None:
+    assert run_node(FIRST, Log(TARGET.put(target(zones=()))), 15).attempts == []
+
+
+def test_attempt_succeeds_if_its_last_zone_goes_before_it_reads() -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(lambda: nodes.index_reads, "asking for the majority", every_s=0.0001)
+        nodes.log.do(DeleteZone(ZONE))
+        await asyncio.sleep(1)
+
+    assert run_pushers(scenario, Log(TARGET.put(target(zones=(), records="all")), zones=True)).attempts == [
+        True
+    ]
+
+
+def test_lost_report_keeps_the_wait_that_the_provider_asks_for(monkeypatch: pytest.MonkeyPatch) -> None:
+    times = watch_calls(monkeypatch, "serial", delay_s=1, error=PushError("retryable", "rate", "wait", 20))
+
+    async def main() -> None:
+        nodes = PusherNodes(with_target("192.0.2.1"), MemoryServer())
+        async with nodes.running(FIRST):
+            await until(lambda: times, "reading")
+            nodes.without_quorum = {FIRST}
+            await asyncio.sleep(2)
+            nodes.without_quorum = set()
+            await asyncio.sleep(15)
+
+    run_virtually(main())
+    assert len(times) == 1

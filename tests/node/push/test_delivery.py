@@ -1,6 +1,8 @@
 """The numbered rules of ``node.push.delivery``, with a server in memory."""
 
+import asyncio
 import itertools
+import threading
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 from unittest.mock import AsyncMock
@@ -15,22 +17,29 @@ from node.push.delivery import (
     PushReplacement,
     ServerRRsets,
     Suspects,
+    compare,
     deliver,
     plan_of,
+    plan_zones,
+    sentinel,
     sentinel_name,
 )
 from node.push.desired_rrsets import DesiredRRset, Key, ZonePlan
 from node.push.errors import PushError
+from node.state.model.command import PutService
 from node.zone.name import Name, from_text
 from node.zone.rrset import ANY, CNAME, TXT, A, RRset
 from tests.support.push.memory_target import (
     WWW,
     ZONE,
+    Log,
     MemoryClient,
     MemoryServer,
     addresses,
     rrset,
     run_virtually,
+    service,
+    target,
 )
 from tests.support.push.rfc2136_client import no_guard
 
@@ -233,15 +242,36 @@ def test_fence_goes_with_each_message_and_counts_for_its_size() -> None:
     assert client.server.updates == [("ns1", 2)] * 6
 
 
-@pytest.mark.parametrize(("raise_fence", "plan"), [(True, 2), (False, 1)])
-def test_new_plan_raises_the_fence_even_if_no_record_changes(raise_fence: bool, plan: int) -> None:
+@pytest.mark.parametrize(("raise_fence", "plan", "sizes"), [(True, 2, [2, 1]), (False, 1, [2])])
+def test_new_plan_raises_the_fence_even_if_no_record_changes(
+    raise_fence: bool, plan: int, sizes: list[int]
+) -> None:
     """Otherwise a delayed update could undo it. A mere reading of the target leaves the fence alone."""
     client = Client()
     push(client, DESIRED, plan=1, fence=True)
     for _ in range(2):
         push(client, DESIRED, plan=2, fence=True, raise_fence=raise_fence)
     assert plan_of(client.server.rrsets[sentinel_name(ZONE), TXT]) == plan
-    assert len(client.server.updates) == plan
+    assert [size for _, size in client.server.updates] == sizes
+
+
+def test_name_of_the_sentinel_is_an_ordinary_one_without_a_fence() -> None:
+    client = Client()
+    assert push(client, DesiredRRset(sentinel_name(ZONE), A, 60, addresses(OURS))) == {}
+    assert client.server.rdatas(sentinel_name(ZONE)) == addresses(OURS)
+
+
+def test_conflict_at_the_fence_does_not_count_as_a_refusal(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Another node has just pushed an older plan. Each part of a split message would meet the same conflict."""
+
+    class OvertakenClient(Client):
+        async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
+            self.server.put(sentinel(sentinel_name(zone), 1))
+            await super().replace(zone, replacements)
+
+    monkeypatch.setattr(delivery, "REFUSED_MAX", 1)
+    mail = DesiredRRset(from_text("mail", ZONE), A, 60, addresses(OURS))
+    assert push(OvertakenClient(), mail, DESIRED, plan=2, fence=True) == {}
 
 
 @pytest.mark.parametrize("text", ["rank=9", "plan=x", "plan=" + "9" * 20])
@@ -280,3 +310,25 @@ def test_replaced_records_beyond_the_limit_count_for_their_zone(monkeypatch: pyt
     plan = ZonePlan(ZONE, (DESIRED_MAIL, DESIRED))
     run_virtually(deliver(client, plan, DeliveryOptions(1, "name"), no_guard, former=former))
     assert former == {(ZONE, MAIL, A, *addresses(WITHDRAWN)): 300, (ZONE, ZONE, ANY, b""): 900}
+
+
+def test_comparison_without_any_zone_says_so() -> None:
+    with pytest.raises(PushError, match="there are no zones to compare"):
+        run_virtually(compare(Client(), Log().state, target(zones=())))
+
+
+def test_comparison_of_services_needs_no_zone_in_the_cluster() -> None:
+    log = Log(PutService(service(OURS)))
+    log.vote(OURS, up=True)
+    comparison = run_virtually(compare(Client(), log.state, target(zones=())))
+    assert [change.key for _, change in comparison.changes] == [(WWW, A)]
+
+
+def test_large_zone_is_planned_outside_the_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise it would hold up the node's other work."""
+    threads = []
+    monkeypatch.setattr(delivery, "_LARGE", 1)
+    monkeypatch.setattr(delivery, "desired_rrsets", lambda *_: threads.append(threading.current_thread()))
+    asyncio.run(plan_zones(Log(zones=True).state, target(records="all"), 0))
+    (thread,) = threads
+    assert thread is not threading.current_thread()

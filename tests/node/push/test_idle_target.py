@@ -11,13 +11,15 @@ from node.api_types.problems import StatusProblem
 from node.health.check import Check
 from node.health.service import HostName
 from node.monitoring.delivery_problems import find_push_problems
+from node.push.errors import PushError
+from node.push.write_proofs import AT_ONCE
 from node.state.apply.push_targets import TARGET, PushProgress
 from node.state.changes.audit_log import find_entry
 from node.state.changes.undo import plan_undo
 from node.state.model.command import ChangeZone, DeleteService, PutService, PutZone
 from node.state.model.command_types import EndpointKey, PutRRset, ReportPush, SetOverrides
 from node.state.wildcard_fallthrough import describe_long_denial
-from node.zone.name import from_text
+from node.zone.name import Name, from_text
 from tests.support.push.memory_target import (
     NODES,
     SETTINGS,
@@ -35,7 +37,7 @@ from tests.support.push.memory_target import (
     until,
     with_target,
 )
-from tests.support.push.nodes import FIRST, SECOND, THIRD, PusherNodes, run_pushers
+from tests.support.push.nodes import FIRST, SECOND, THIRD, PusherNodes, run_pushers, watch_calls
 
 SHOP = from_text("shop", ZONE)
 
@@ -210,9 +212,84 @@ def test_warning_about_a_refused_failover_ends_with_its_service() -> None:
         nodes.log.do(PutService(service("192.0.2.9", fqdn=SHOP, ttl=5)))
         await until(lambda: state_of(nodes.pushers[SECOND]) == "partial", "reported")
         nodes.log.do(DeleteService(SHOP, keep_records=True))
+        await asyncio.sleep(1)
+        assert len(nodes.attempts) < 10  # the retries back off in the meantime
         await until(nodes.is_synced, "synced", 70, every_s=1)
 
     run_pushers(scenario)
+
+
+def test_full_reading_drops_the_queued_proof_of_a_deleted_service(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        times = watch_calls(monkeypatch, "prove_writes", delay_s=1)
+        nodes.log.do(PutService(service("192.0.2.9", fqdn=SHOP)))
+        await until(lambda: times, "proving")
+        nodes.server.put(rrset("mail", "A", "192.0.2.25"))  # the new serial causes a full reading
+        nodes.log.do(DeleteService(SHOP))
+        await until(nodes.is_synced, "deleted")
+
+    assert SHOP not in run_pushers(scenario).server.proofs
+
+
+def test_deleted_services_have_no_turn_among_the_proofs() -> None:
+    """Otherwise a frozen zone would go unnoticed for one more full reading with each of them."""
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        nodes.log.do(PutService(service("192.0.2.9", fqdn=SHOP)), DeleteService(WWW))
+        await until(nodes.is_synced, "replaced")
+        nodes.server.is_frozen = True
+        await until(lambda: not nodes.is_synced(), "failing", 70, every_s=1)
+
+    run_pushers(scenario)
+
+
+def test_refused_proofs_do_not_stop_those_of_other_names() -> None:
+    names = {from_text(f"s{number}", ZONE) for number in range(AT_ONCE + 1)}
+
+    async def scenario(nodes: PusherNodes) -> None:
+        nodes.server.refused = names
+        for name in names:
+            nodes.server.put(structs.replace(rrset("www", "A", "192.0.2.9", ttl=5), name=name))
+        await until(nodes.reports, "reported")
+
+    services = [PutService(service("192.0.2.9", fqdn=name, ttl=5)) for name in sorted(names)]
+    assert run_pushers(scenario, Log(*services, TARGET.put(target()))).reports()[0].failed == len(names)
+
+
+def test_warning_stays_if_a_failover_interrupts_the_next_proof(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        nodes.server.put(rrset("shop", "A", "192.0.2.9", ttl=5))
+        nodes.server.refused = {SHOP}
+        nodes.log.do(PutService(service("192.0.2.9", fqdn=SHOP, ttl=5)))
+        await until(nodes.reports, "reported")
+        nodes.server.put(rrset("mail", "A", "192.0.2.25"))  # the new serial causes a full reading
+        times = watch_calls(monkeypatch, "prove_writes", delay_s=1)
+        await until(lambda: times, "proving")
+        nodes.log.vote("192.0.2.1", up=False)
+        await asyncio.sleep(3)
+
+    assert {report.failed for report in run_pushers(scenario).reports()} == {1}
+
+
+@pytest.mark.parametrize("fqdn", [WWW, SHOP], ids=["www", "shop"])
+def test_first_failover_after_a_thaw_succeeds_whichever_proof_was_refused(fqdn: Name) -> None:
+    async def main() -> None:
+        log = with_target("192.0.2.1", "192.0.2.2")
+        log.do(PutService(service("192.0.2.1", "192.0.2.2", fqdn=SHOP)))
+        nodes = PusherNodes(log, MemoryServer())
+        async with nodes.running(FIRST):
+            await until(nodes.is_synced, "synced")
+            nodes.server.is_frozen = True
+            await until(lambda: False in nodes.attempts, "a proof is refused", 70, every_s=1)
+            nodes.server.is_frozen = False
+            nodes.attempts.clear()
+            log.vote("192.0.2.1", up=False, fqdn=fqdn)
+            await until(lambda: nodes.attempts, "tried", every_s=1)
+        assert all(nodes.attempts)
+
+    run_virtually(main())
 
 
 @pytest.mark.parametrize(("type_", "address"), [("A", "192.0.2.9"), ("AAAA", "2001:db8::9")])
@@ -284,6 +361,19 @@ def test_warning_about_the_negative_ttl_follows_the_soa_of_the_target() -> None:
         await until(lambda: not warning(), "cleared", 70)
 
     run_pushers(scenario)
+
+
+def test_negative_ttl_stays_known_until_it_is_read_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Neither a check of the serial nor a failed reading of the SOA may end the warning."""
+
+    async def scenario(nodes: PusherNodes) -> None:
+        nodes.server.negative_ttl = 3600
+        await until(nodes.is_synced, "synced")
+        times = watch_calls(monkeypatch, "negative_ttl", error=PushError("retryable", "silent", "no response"))
+        await until(lambda: times, "read again", 70, every_s=1)
+        await asyncio.sleep(1)
+
+    assert {report.negative_ttls for report in run_pushers(scenario).reports()} == {((ZONE, 3600),)}
 
 
 @pytest.mark.parametrize("had_name", [False, True])

@@ -20,7 +20,7 @@ from node.push.providers import http_client
 from node.push.settings import PusherSettings
 from node.state.model.command_types import Target
 from node.zone.name import Name, from_text
-from tests.node.push.fakes import FAKES, Answer, Fake, FakeHetzner, FakePowerDns
+from tests.node.push.fakes import FAKES, Answer, Fake, FakeCloudflare, FakeHetzner, FakePowerDns
 from tests.support.push.memory_name_server import MemoryNameServer
 from tests.support.push.memory_target import WWW, ZONE, A, addresses, run_virtually, target
 from tests.support.push.rfc2136_client import desired, no_guard
@@ -140,6 +140,7 @@ def test_negative_ttl_is_known_where_users_can_change_the_soa(
     assert run_virtually(client.negative_ttl(ZONE)) is None
     fake.rrsets = PowerDnsZone().rrsets
     assert run_virtually(client.negative_ttl(ZONE)) == expected
+    assert bool(fake.requests) == (expected is not None)
 
 
 @pytest.mark.parametrize(
@@ -189,11 +190,74 @@ def test_many_records_are_read_with_one_request(monkeypatch: pytest.MonkeyPatch)
     assert len(fake.requests) == 1
 
 
-@pytest.mark.parametrize("status", [400, 403, 409, 500, 501])
-def test_refused_write_fails_only_its_records(monkeypatch: pytest.MonkeyPatch, status: int) -> None:
+@pytest.mark.parametrize("kind", FAKES)
+def test_failover_does_not_list_the_zone(monkeypatch: pytest.MonkeyPatch, kind: str) -> None:
+    """The pages of a large zone would delay it, and use up the provider's ration of requests."""
+    fake = with_old_address(kind)
+    fake.put("mail.example.org", "A", 3600, ["198.51.100.7"])
+    original = fake.answer
+    answers = []
+
+    def answer(method: str, path: str, query: dict[str, str], body: Any) -> Answer:
+        result = original(method, path, query, body)
+        if query.get("rrsets") != "false":  # PowerDNS leaves out the records then, but its fake does not
+            answers.append(result)
+        return result
+
+    monkeypatch.setattr(fake, "answer", answer)
+    assert push(connect(monkeypatch, kind, fake), FAILOVER).failed == {}
+    assert "198.51.100.7" not in str(answers)
+
+
+@pytest.mark.parametrize(("kind", "shown_ttl"), [("cloudflare", 3600), ("cloudflare", 1), ("hetzner", 3600)])
+def test_withdrawal_is_one_write(monkeypatch: pytest.MonkeyPatch, kind: str, shown_ttl: int) -> None:
+    """The other address keeps its TTL, also if that is automatic, which Cloudflare shows as 1."""
+    fake = FAKES[kind]()
+    fake.put(*WWW_KEY, 3600, ["192.0.2.1", "192.0.2.2"])
+    edit_listings(monkeypatch, fake, '"ttl": 3600', f'"ttl": {shown_ttl}')
+    assert push(connect(monkeypatch, kind, fake), FAILOVER).failed == {}
+    assert sum(not request.startswith("GET") for request in fake.requests) == 1
+
+
+def test_new_address_of_a_proxied_name_has_the_automatic_ttl(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Cloudflare has no other TTL for proxied records."""
+    fake = FakeCloudflare()
+    fake.put(*WWW_KEY, 3600, ["192.0.2.1"])
+    fake.proxied = {"www.example.org"}
+    assert push(connect(monkeypatch, "cloudflare", fake), FAILOVER).failed == {}
+    assert fake.rrsets[WWW_KEY] == (1, ["192.0.2.2"])
+
+
+def test_powerdns_zone_without_a_soa_fails_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+    fake = PowerDnsZone(kind="Master")
+    del fake.rrsets[SOA_KEY]
+    with pytest.raises(PushError) as caught:
+        push(connect(monkeypatch, "powerdns", fake), FAILOVER)
+    assert (caught.value.code, caught.value.scope) == ("no-zone", "zone")
+
+
+def test_error_does_not_quote_a_request_that_the_response_repeats(monkeypatch: pytest.MonkeyPatch) -> None:
     fake = with_old_address("gandi")
-    answer_writes(monkeypatch, fake, (status, {}, {"message": "no"}))
-    assert list(push(connect(monkeypatch, "gandi", fake), FAILOVER).failed) == [(WWW, A)]
+    answer_writes(monkeypatch, fake, (400, {}, {"authorization": f"Bearer {fake.token}"}))
+    (error,) = push(connect(monkeypatch, "gandi", fake), FAILOVER).failed.values()
+    assert fake.token not in str(error)
+
+
+@pytest.mark.parametrize(
+    ("kind", "status", "body"),
+    [
+        *(("gandi", status, {"message": "no"}) for status in (400, 403, 409, 500, 501)),
+        ("route53", 400, b"Bad Request"),
+        ("cloudflare", 400, {"success": False, "errors": ["no"]}),
+    ],
+)
+def test_refused_write_fails_only_its_records(
+    monkeypatch: pytest.MonkeyPatch, kind: str, status: int, body: Any
+) -> None:
+    """The body may come from a proxy, and lack the provider's usual form."""
+    fake = with_old_address(kind)
+    answer_writes(monkeypatch, fake, (status, {}, body))
+    assert list(push(connect(monkeypatch, kind, fake), FAILOVER).failed) == [(WWW, A)]
 
 
 @pytest.mark.parametrize(

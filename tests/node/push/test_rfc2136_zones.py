@@ -2,10 +2,12 @@
 
 import asyncio
 from collections.abc import Callable, Iterable
-from typing import NamedTuple
+from typing import Any, NamedTuple
+from unittest.mock import AsyncMock, Mock
 
 import dns.message
 import dns.opcode
+import dns.query
 import dns.rcode
 import dns.rdatatype
 import pytest
@@ -18,7 +20,7 @@ from node.push.errors import PushError
 from node.push.rfc2136 import Rfc2136
 from node.state.terms import UNWRITABLE
 from node.zone.name import relative_text
-from tests.support.push.memory_name_server import MemoryNameServer
+from tests.support.push.memory_name_server import MemoryNameServer, parse_line
 from tests.support.push.memory_target import AAAA, WWW, ZONE, A, rrset
 from tests.support.push.rfc2136_client import no_guard
 from tests.support.push.servers import KEY_NAME, SECRET
@@ -99,6 +101,7 @@ CHANGES = {
     "removal below a foreign delegation": Change((DELEGATION,), (GLUE,), ()),
     "new delegation": Change((), (), (DELEGATION, GLUE, "ns.sub 60 AAAA 2001:db8::1")),
     "new glue": Change((), (DELEGATION, GLUE), (DELEGATION, "ns.sub 60 A 192.0.2.2")),
+    "first apex NS": Change((), (), ("@ 60 NS ns1",)),
     "added apex NS": Change(("@ 60 NS ns.example.net.",), (), ("@ 60 NS ns1",)),
     "replaced apex NS": Change((), ("@ 60 NS ns1",), ("@ 60 NS ns2",)),
     "removed apex NS": Change(("@ 60 NS ns.example.net.",), ("@ 60 NS ns1",), ()),
@@ -155,6 +158,47 @@ def test_name_in_a_child_zone_of_the_same_server_fails(monkeypatch: pytest.Monke
     assert list_failures(push(make_plan([BELOW]))) == ["www.sub delegated"]
 
 
+def test_last_apex_ns_stays_and_fails_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+    """RFC 2136 section 3.4.2.4."""
+    apex_ns = "@ 60 NS ns1"
+    server = MemoryNameServer(monkeypatch, apex_ns, OLD)
+    assert list_failures(push(make_plan([NEW], [OLD, apex_ns]))) == ["@ not-applied"]
+    assert server.lines() == {apex_ns, NEW}
+
+
+def test_name_servers_of_a_parent_zone_are_no_delegation(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A server names them if a CNAME leads into a parent zone that it has, too (RFC 1034 section 4.3.2)."""
+
+    class ServerWithParent(MemoryNameServer):
+        def _answer(self, response: dns.message.Message, *question: Any) -> int:
+            rcode = super()._answer(response, *question)
+            if response.answer:
+                response.authority.append(parse_line("org. 60 NS ns.example.net."))
+            return rcode
+
+    cname = "www 60 CNAME host.org."
+    ServerWithParent(monkeypatch, cname)
+    assert push(make_plan([cname])) == DeliveryResult()
+
+
+def test_failover_needs_no_transfer(monkeypatch: pytest.MonkeyPatch) -> None:
+    """That of a large zone would delay it."""
+    MemoryNameServer(monkeypatch, OLD)
+    transfer = Mock(return_value=[])
+    monkeypatch.setattr(dns.query, "xfr", transfer)
+    assert push(make_plan([NEW], [OLD])).failed == {}
+    transfer.assert_not_called()
+
+
+def test_large_update_is_not_sent_by_udp(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It would be fragmented or cut off (RFC 1035 section 4.2.1)."""
+    MemoryNameServer(monkeypatch)
+    exchange_udp = AsyncMock(wraps=rfc2136.exchange_udp)
+    monkeypatch.setattr(rfc2136, "exchange_udp", exchange_udp)
+    assert push(make_plan([f'www 60 TXT "{letter * 250}"' for letter in "abcdef"])).failed == {}
+    assert max(len(call.args[0]) for call in exchange_udp.call_args_list) <= rfc2136.UDP_BYTES_MAX
+
+
 def test_large_zone_is_read_without_a_query_for_each_name(monkeypatch: pytest.MonkeyPatch) -> None:
     """So many queries would take longer than an attempt may."""
     monkeypatch.setattr(rfc2136, "TRANSFER_KEYS_MIN", 1)
@@ -199,6 +243,13 @@ def ignore_updates(request: dns.message.Message) -> int:
     return dns.rcode.NOERROR
 
 
+def ignore_changes(request: dns.message.Message) -> int:
+    """Like a server that is slow to write, but checks prerequisites at once."""
+    if is_update(request) and request.update:
+        raise TimeoutError
+    return dns.rcode.NOERROR
+
+
 def ignore_wildcards(request: dns.message.Message) -> int:
     if request.question[0].name.is_wild():
         raise TimeoutError
@@ -235,6 +286,7 @@ def test_failed_query_for_the_wildcard_does_not_copy_its_records(monkeypatch: py
     [
         (freeze, "refused", "zone"),
         (ignore_updates, "silent", "target"),
+        (ignore_changes, "silent", "target"),
         (ignore_wildcards, "silent", "target"),
         (ignore_all, "silent", "target"),
     ],

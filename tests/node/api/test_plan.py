@@ -21,6 +21,7 @@ from tests.support.api.tokens import ADMIN, SECRET, bearer, body
 from tests.support.state.records import record
 
 GOLDEN = Path(__file__).parent.parent.parent / "golden" / "plan-v1.json"
+ADD_WANTED_RECORD = ChangeZone(ZONE, (PutRRset(record("a")),))
 
 
 def test_plan_and_apply(api: Api) -> None:
@@ -103,6 +104,43 @@ def test_outdated_plan(api: Api) -> None:
     api.cluster.before = lambda: api.cluster.do(ChangeZone(ZONE, (PutRRset(record("a", 1, "192.0.2.9")),)))
     assert post(api, "/v1/apply", plan=planned).status_code == 412
     assert post(api, "/v1/apply").status_code == 200
+
+
+def test_two_runs_apply_the_same_file_at_once(api: Api) -> None:
+    api.cluster.before = lambda: api.cluster.do(ADD_WANTED_RECORD)
+    response = post(api, "/v1/apply")
+    assert response.status_code == 200
+    assert response.json()["changed"] is False
+
+
+def test_overtaken_run_plans_again(api: Api) -> None:
+    api.cluster.before = lambda: api.cluster.do(ChangeZone(ZONE, (PutRRset(record("a", 1, "192.0.2.9")),)))
+    assert post(api, "/v1/apply").json()["changed"] is True
+    assert post(api, "/v1/plan").json()["changes"] == []
+
+
+def test_run_that_is_overtaken_each_time_is_refused(api: Api) -> None:
+    addresses = (f"198.51.100.{number}" for number in itertools.count(1))
+
+    def overtake() -> None:
+        api.cluster.do(ChangeZone(ZONE, (PutRRset(record("a", 1, next(addresses))),)))
+        api.cluster.before = overtake
+
+    api.cluster.before = overtake
+    assert post(api, "/v1/apply").status_code == 412
+
+
+def test_retry_of_an_overtaken_run_gets_the_same_status(api: Api) -> None:
+    api.cluster.before = lambda: api.cluster.do(ADD_WANTED_RECORD)
+    first = post(api, "/v1/apply", headers={"Idempotency-Key": "run-1"})
+    retry = post(api, "/v1/apply", headers={"Idempotency-Key": "run-1"})
+    assert retry.status_code == first.status_code
+
+
+def test_run_with_an_idempotency_key_finds_nothing_to_do(api: Api) -> None:
+    response = post(api, "/v1/apply", FILE, headers={"Idempotency-Key": "run-1"})
+    assert response.status_code == 200
+    assert response.json()["changed"] is False
 
 
 def test_a_large_change_takes_effect_with_the_last_entry(api: Api) -> None:

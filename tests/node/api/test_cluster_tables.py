@@ -447,3 +447,23 @@ def test_patch_on_a_node_that_is_behind_keeps_the_new_secret(cluster: FakeCluste
     cluster.state, cluster.before = behind, lambda: cluster.do(rotation)
     patched = api.call("PATCH", path, json=change, headers=headers | {"If-Match": f'"{current.index}"'})
     assert patched.status_code == 412, patched.text
+
+
+HOOK = {"type": "webhook", "url": "https://hook.test"}
+MAIL = {"type": "mail", "server": "mail.test:587", "sender": "dns@example.org", "to": ["ops@example.org"]}
+
+
+@pytest.mark.parametrize(
+    ("table", "changes"),
+    [
+        (HOOK, {"url": "https://new.test"}),
+        (MAIL, {"server": "new.test:587"}),
+    ],
+    ids=["URL", "server"],
+)
+def test_patch_of_a_receiver_without_a_secret(
+    cluster: FakeCluster, table: dict[str, Any], changes: dict[str, Any]
+) -> None:
+    api = Node(cluster).api(cluster)
+    api.put("/v1/notify/ops", json=table).raise_for_status()
+    assert api.call("PATCH", "/v1/notify/ops", json=changes).json()["changed"]

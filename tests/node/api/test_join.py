@@ -493,3 +493,33 @@ def test_node_without_the_key_of_the_ca_admits_no_machine(voter: Api, config: Co
 def test_large_files_are_not_sent(voter: Api, config: Config) -> None:
     (config.base / "tls/revoked").write_bytes(b"\n" * (FILE_BYTES_MAX + 1))
     assert "tls/revoked" not in join(voter).json()["files"]
+
+
+def test_replacement_keeps_the_site_and_learns_the_urls_of_the_others(voter: Api) -> None:
+    peers = (Peer("ns2", connected=False), Peer("ns3"))
+    voter.cluster.replica = dataclasses.replace(voter.cluster.replica, peers=peers)
+    add_token(voter, "replacement", replaces="ns2")
+    admission = join(voter, token="replacement", name="ns2").json()
+    assert admission["site"] == "ams"
+    assert [node["api"] for node in admission["nodes"]] == ["http://127.0.0.1:380", "http://127.0.0.3:380"]
+
+
+def test_cancelled_join_that_added_no_node_removes_none(voter: Api) -> None:
+    response = voter.call("POST", "/v1/join/cancel", json={"token": "valid", "attempt": "secret"})
+    assert response.json()["changed"] is False
+
+
+def test_machine_chooses_its_site(voter: Api) -> None:
+    assert join(voter, site="waw").json()["site"] == "waw"
+
+
+def test_machine_uses_the_dns_port_of_the_voter(voter: Api, config: Config) -> None:
+    node = dataclasses.replace(config.node, dns=("127.0.0.1:5353",))
+    other = Api(voter.cluster, file=FileSettings(config=dataclasses.replace(config, node=node)))
+    assert other.get("/v1/join").json()["dns_port"] == 5353
+
+
+def test_replica_admits_no_machine_even_with_the_key_of_the_ca(voter: Api, config: Config) -> None:
+    node = dataclasses.replace(config.node, role="replica")
+    replica = Api(voter.cluster, file=FileSettings(config=dataclasses.replace(config, node=node)))
+    assert "only voters admit machines" in join(replica).json()["detail"]

@@ -143,6 +143,16 @@ def test_run_with_an_idempotency_key_finds_nothing_to_do(api: Api) -> None:
     assert response.json()["changed"] is False
 
 
+def test_large_change_ends_at_its_first_refused_part(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.state.changes.staging.ENTRY_RRSETS_MAX", 1)
+    monkeypatch.setattr("node.state.apply.zone_import.IMPORTS_MAX", 0)
+    zone = msgspec.structs.replace(SEED.zones[0], rrsets=(record("a"), record("b"), record("c")))
+    index = api.cluster.state.index
+    response = post(api, "/v1/apply", msgspec.structs.replace(FILE, zones=(zone,)))
+    assert response.status_code == 409
+    assert api.cluster.state.index == index + 1
+
+
 def test_a_large_change_takes_effect_with_the_last_entry(api: Api) -> None:
     old = from_text("old.test")
     new = from_text("new.test")

@@ -13,6 +13,7 @@ from node.state.state import State
 from raft.consensus.halt import Halt
 from raft.proposal import NotCommitted, Outcome
 from tests.support.api.fake_cluster import Api, FakeCluster
+from tests.support.api.plans import post
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body, digest_of
 from tests.support.api_context import returning
 
@@ -252,3 +253,15 @@ def test_login_page_says_that_the_node_is_starting(replaying: Api, fields: dict[
     assert page.status_code == 503
     assert "This node is starting." in page.text
     assert "A token still works" not in page.text
+
+
+def test_local_client_is_told_to_wait_until_the_tokens_are_known(early: Api) -> None:
+    """A 403 would make a script give up."""
+    assert early.put(RECORD, json=BODY).status_code == 503
+
+
+def test_administrator_can_plan_on_an_outdated_node_without_a_leader(api: Api) -> None:
+    api.cluster.do(ADMINISTRATOR)
+    api.cluster.replica = replace(api.cluster.replica, has_quorum=False)
+    api.context.dns.freshness.outdated_reason = lambda: "no contact with a leader"
+    assert post(api, "/v1/plan", headers=bearer(ADMIN)).status_code == 200

@@ -3,6 +3,7 @@
 import re
 import time
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
@@ -231,3 +232,47 @@ def test_address_cannot_try_a_password_on_many_users(users: Api) -> None:
 def test_password_that_is_replaced_during_the_login_starts_no_session(users: Api) -> None:
     users.cluster.before = lambda: users.cluster.do(PutUser("alice", password=HASH))
     assert "set-cookie" not in log_in(users).headers
+
+
+@pytest.mark.parametrize("cookie", ["", "qdns_token=expired"])
+def test_logout_without_a_session_costs_no_log_entry(users: Api, cookie: str) -> None:
+    index = users.cluster.state.index
+    assert users.call("POST", "/logout", headers={"Cookie": cookie}).status_code == 303
+    assert users.cluster.state.index == index
+
+
+def test_logout_works_on_a_node_that_is_one_entry_behind(users: Api) -> None:
+    secret = "qdns_alice/browser_" + "7" * 64
+    session = ApiToken("browser", bytes.fromhex(digest_of(secret)), (), users.cluster.now_ms + 60_000)
+    users.cluster.do(AddUserToken("alice", session))
+    users.cluster.replica = replace(users.cluster.replica, commit_index=users.cluster.state.index + 1)
+    assert users.get("/v1/status", headers=bearer(secret)).status_code == 200
+    users.call("POST", "/logout", headers={"Cookie": f"qdns_token={secret}"})
+    assert users.get("/v1/status", headers=bearer(secret)).status_code == 401
+
+
+@pytest.mark.parametrize("has_quorum", [True, False])
+def test_client_from_elsewhere_is_asked_to_log_in(users: Api, has_quorum: bool) -> None:
+    """Passwords work only with a quorum, and this cluster has no single sign-on."""
+    users.client_address = "192.0.2.7"
+    users.cluster.replica = replace(users.cluster.replica, has_quorum=has_quorum)
+    response = users.get("/v1/zones")
+    assert response.status_code == 401
+    assert response.json().get("quorum", True) is has_quorum
+    assert "login" not in response.json()
+
+
+def test_administrator_sees_sessions_and_a_missing_second_factor(users: Api) -> None:
+    expires_ms = users.cluster.now_ms + 60_000
+    users.cluster.do(AddUserToken("alice", ApiToken("browser", b"1" * 32, (), expires_ms)))
+    users.cluster.do(AddUserToken("alice", ApiToken("ci", b"2" * 32, ("read zone=example.org",), expires_ms)))
+    shown = users.get("/v1/users/alice", headers=bearer(ADMIN)).json()
+    assert shown["sessions"] == 1
+    assert shown["totp"] is False
+    users.cluster.now_ms = expires_ms
+    assert users.get("/v1/users/alice", headers=bearer(ADMIN)).json()["sessions"] == 0
+
+
+def test_administrator_sees_a_second_factor(users: Api) -> None:
+    users.cluster.do(PutUser("bob", ("read",), totp=b"sealed"))
+    assert users.get("/v1/users/bob", headers=bearer(ADMIN)).json()["totp"] is True

@@ -335,3 +335,15 @@ def test_history_leaves_out_the_records_of_other_zones(api: Api) -> None:
     history = text(api.get(f"{PATH}/history").text)
     assert "here 1m A 192.0.2.78 This also changed 1 other zone." in history
     assert "there" not in history
+
+
+def test_page_after_a_write_shows_its_warnings(api: Api) -> None:
+    saved = post(api, name="mail", type="TXT", text="v=spf1 ip4:192.0.2.256 -all", ttl="60")
+    put(api, "mail", "TXT", '"v=spf1 -all"')  # else the page would find the mistake by itself
+    assert "not a valid SPF term" in text(api.get(saved.headers["Location"]).text)
+
+
+def test_form_keeps_the_input_if_the_log_refuses_it(api: Api) -> None:
+    page = post(api, name="www", type="CNAME", cname="typed.example.net", ttl="60")
+    assert page.status_code == 409
+    assert 'value="typed.example.net"' in page.text

@@ -35,7 +35,8 @@ AREAS = {
         "tests/node/probe/protocols/test_redirects_and_credentials.py tests/node/probe/hosts/test_host_lookups.py "
         "tests/node/dashboard/test_activity_pages.py tests/node/dashboard/test_receiver_forms.py "
         "tests/node/notify/test_chat_services.py tests/node/state/test_plan.py tests/node/cli/test_wait.py "
-        "tests/node/config/test_checks.py tests/node/test_threads.py",
+        "tests/node/config/test_checks.py tests/node/test_threads.py tests/node/cli/test_login.py "
+        "tests/node/cli/test_endpoint_wait.py tests/node/dashboard/test_record_editor.py",
     ),
     "notify": Area(
         "node/notify",

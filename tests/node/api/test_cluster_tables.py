@@ -467,3 +467,18 @@ def test_patch_of_a_receiver_without_a_secret(
     api = Node(cluster).api(cluster)
     api.put("/v1/notify/ops", json=table).raise_for_status()
     assert api.call("PATCH", "/v1/notify/ops", json=changes).json()["changed"]
+
+
+def test_patch_with_null_restores_the_default(cluster: FakeCluster) -> None:
+    api = Node(cluster).api(cluster)
+    api.put("/v1/tsig/ci", json=KEY | {"transfer": True}).raise_for_status()
+    assert "transfer" in cluster.state.tsig_keys["ci"].spec.about
+    api.call("PATCH", "/v1/tsig/ci", json={"transfer": None}).raise_for_status()
+    assert "transfer" not in cluster.state.tsig_keys["ci"].spec.about
+
+
+def test_removed_signing_secret_is_not_asked_for_again(cluster: FakeCluster) -> None:
+    api = Node(cluster).api(cluster)
+    api.put("/v1/notify/ops", json=HOOK | {"secret": SECRET}).raise_for_status()
+    api.call("PATCH", "/v1/notify/ops", json={"secret": None}).raise_for_status()
+    assert api.call("PATCH", "/v1/notify/ops", json={"url": "https://new.test"}).status_code == 200

@@ -335,6 +335,16 @@ def joined_replica(api: Api, config: Config) -> NodeSettings:
     return node_settings(load(installation.config_path, {}), {})
 
 
+def test_join_leaves_out_the_api_of_a_member_that_has_none(voter: Api) -> None:
+    """The new node puts these tables into its configuration, where an empty URL is an error."""
+    members = (Member("ns1", "127.0.0.1:7300", "https://127.0.0.1:7380"), Member("ns2", "127.0.0.2:7300"))
+    voter.cluster.state = replace(voter.cluster.state, members=members)
+    assert join(voter).json()["nodes"] == [
+        {"name": "ns1", "raft": "127.0.0.1:7300", "api": "https://127.0.0.1:7380"},
+        {"name": "ns2", "raft": "127.0.0.2:7300"},
+    ]
+
+
 def test_replica_gets_no_secret_of_the_voters(api: Api, config: Config) -> None:
     replica = joined_replica(api, config)
     contents = b"".join(path.read_bytes() for path in replica.config.base.rglob("*") if path.is_file())

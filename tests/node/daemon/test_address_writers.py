@@ -70,6 +70,15 @@ def test_writers_of_a_zone_do_not_count_for_the_zones_below_it():
     assert writable(writers) == ["www.a.test"]
 
 
+def test_writers_of_a_service_count_if_it_is_only_pushed():
+    """The cluster does not host its zone, but a host name with its name still gets its addresses."""
+    pushed = SimpleNamespace(zone=from_text("b.test"))
+    state = with_zones("a.test", services=Map({from_text("www.b.test"): pushed}))
+    file = FileSettings([Token("ci", "", ("services:write zone=b.test",))])
+    writers = AddressWriters(SimpleNamespace(state=state, keyring=None), file, dict)
+    assert writable(writers) == ["www.b.test"]
+
+
 @pytest.mark.parametrize(
     ("scope", "has_tenant"),
     [

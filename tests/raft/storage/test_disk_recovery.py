@@ -119,3 +119,18 @@ def test_node_leaves_another_volume_alone_and_resumes_on_its_own(node: StoredCor
     assert ((volume / "journal").read_bytes() == b"other data") == has_journal
     node.restart()
     assert node.machine.commands == commands_up_to(5)
+
+
+def test_emergency_copy_gets_its_snapshot_once_the_other_volume_has_space(
+    node: StoredCore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node.apply_up_to(5)
+    node.write_snapshot()
+    volume = node.folder / "volume"
+    volume.mkdir()
+    mount(node, volume, device=-1)
+    with monkeypatch.context() as patch:
+        patch.setattr(node.store, "write", Mock(side_effect=FULL))
+        node.run_for(5)
+    node.run_for(5)
+    assert (node.data_dir / "snapshot").exists()

@@ -200,3 +200,12 @@ def test_checks_do_not_interrupt_a_slow_transfer(node: StoredCore) -> None:
     node.compaction.receive_chunk("snapshot", 50, len(snapshot), snapshot[50:])
     node.compact()
     assert node.machine.commands == commands_up_to(20)
+
+
+@pytest.mark.parametrize(("damaged", "sound"), [("journal", "snapshot"), ("snapshot", "journal")])
+def test_stopping_node_leaves_the_sound_file_alone(node: StoredCore, damaged: str, sound: str) -> None:
+    """The disk may have space for only one of them."""
+    inode = (node.data_dir / sound).stat().st_ino
+    (node.data_dir / damaged).unlink()
+    node.file_check.repair_at_stop()
+    assert (node.data_dir / sound).stat().st_ino == inode

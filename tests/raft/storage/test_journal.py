@@ -422,6 +422,13 @@ def test_newer_format_is_refused(tmp_path: Path) -> None:
     assert caught.value.exit_code == 3
 
 
+def test_overwritten_journal_is_not_taken_for_one_of_a_newer_version(tmp_path: Path) -> None:
+    (tmp_path / "journal").write_bytes(b"the output of another program")
+    with pytest.raises(RaftError) as caught:
+        open_journal(tmp_path)
+    assert caught.value.exit_code == 70
+
+
 def test_journal_is_locked(tmp_path: Path) -> None:
     journal = open_journal(tmp_path)
     with pytest.raises(RaftError, match="Another process uses") as caught:
@@ -752,3 +759,12 @@ def test_journal_on_a_read_only_disk_can_be_read_and_closed(tmp_path: Path) -> N
     journal = WalJournal(tmp_path / "journal", *IDENTITY, disk)
     assert journal[:] == entries
     journal.close()
+
+
+def test_torn_write_that_is_set_aside_keeps_an_earlier_one(tmp_path: Path) -> None:
+    write_batches(tmp_path)
+    (tmp_path / "journal.torn").write_bytes(b"earlier")
+    with (tmp_path / "journal").open("ab") as file:
+        file.write(b"torn")
+    read_journal(tmp_path)
+    assert (tmp_path / "journal.torn").read_bytes() == b"earlier"

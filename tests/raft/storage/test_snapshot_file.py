@@ -2,6 +2,7 @@
 
 import zlib
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -9,6 +10,7 @@ import pytest
 
 from raft.errors import DiskFault, RaftError
 from raft.storage.disk import AppendFile, RealDisk
+from raft.storage.journal import WalJournal
 from raft.storage.snapshot_file import SnapshotDamaged, SnapshotMeta, SnapshotStore
 from tests.support.raft.failing_disk import FailingDisk
 
@@ -99,10 +101,25 @@ def test_received_chunks_are_synced_every_4_mib(tmp_path: Path) -> None:
     assert disk.waiting == 0
 
 
-class CountingDisk(RealDisk):
-    """Counts written bytes that are not synced."""
+@pytest.mark.parametrize("name", ["snapshot", "journal"])
+def test_new_file_is_synced_every_4_mib(tmp_path: Path, name: str) -> None:
+    """One long sync would hold up the journal in use, and a sync for each part would take minutes."""
+    disk = CountingDisk()
+    parts = [bytes(1 << 20)] * 5
+    if name == "snapshot":
+        SnapshotStore(tmp_path / name, "c", disk).write(META, iter(parts))
+    else:
+        with closing(WalJournal(tmp_path / name, "c", "ns1", disk)) as journal:
+            journal.reset([(part, index, 1) for index, part in enumerate(parts, 1)])
+    assert [size >> 20 for size in disk.synced if size >> 20] == [4, 1]
 
-    waiting = 0
+
+class CountingDisk(RealDisk):
+    """Counts written bytes that are not synced, and those of each sync."""
+
+    def __init__(self) -> None:
+        self.waiting = 0
+        self.synced: list[int] = []
 
     def create(self, path: Path) -> AppendFile:
         return CountingFile(self, super().create(path))
@@ -118,6 +135,7 @@ class CountingFile:
         self.file.write(data)
 
     def fdatasync(self) -> None:
+        self.disk.synced.append(self.disk.waiting)
         self.disk.waiting = 0
         self.file.fdatasync()
 
@@ -265,3 +283,10 @@ def test_abandoned_transfer_leaves_no_file_open(tmp_path: Path) -> None:
     for identity in ("first", "second"):
         target.accept(identity, 0, 9, b"x")
     assert file.close.call_count == 1
+
+
+def test_overwritten_snapshot_is_not_taken_for_one_of_a_newer_version(tmp_path: Path) -> None:
+    (tmp_path / "snapshot").write_bytes(b"the output of another program")
+    with pytest.raises(RaftError) as caught:
+        store(tmp_path).read()
+    assert caught.value.exit_code == 70

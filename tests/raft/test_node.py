@@ -15,6 +15,7 @@ from structlog.testing import capture_logs
 import raft.storage.disk
 from raft.consensus.outbox import Outbox
 from raft.errors import EXIT_TRY_AGAIN, RaftError
+from raft.membership import MembershipChange
 from raft.network.tls_session import TlsSession
 from raft.node import RaftNode
 from raft.proposal import Committed, NotCommitted, Unknown
@@ -417,3 +418,10 @@ def test_single_node_without_a_secret_runs_with_a_public_address(tmp_path: Path)
         assert node.blocked_s() is not None
     finally:
         node.stop()
+
+
+def test_single_node_without_a_secret_changes_its_own_address(tmp_path: Path) -> None:
+    settings = RaftSettings("solo", {"solo": "192.0.2.1:7300"}, "192.0.2.1:7300", "test", tmp_path, None)
+    with running_node(settings, RecordingStateMachine()) as node:
+        change = MembershipChange("add", "solo", "192.0.2.2:7300")
+        assert isinstance(node.change_members(change).result(60), Committed)

@@ -1,12 +1,15 @@
 """Source addresses of connections, and limits for unauthenticated ones."""
 
 import asyncio
+import select
+import socket
 
 import pytest
 
 from raft.identity import peer_node
-from raft.network.connection_manager import PENDING_CONNECTIONS_MAX, socket_address
-from tests.raft.transports import TransportNode, closing, until
+from raft.network.connection import Connection
+from raft.network.connection_manager import PENDING_CONNECTIONS_MAX, ConnectionManager, socket_address
+from tests.raft.transports import TransportNode, closing, node_of, until
 from tests.support.ports import needs_ipv6
 
 pytestmark = pytest.mark.usefixtures("both_event_loops")
@@ -80,5 +83,92 @@ def test_address_with_most_connections_loses_one_first() -> None:
             assert not reader.at_eof()
             for _, writer in crowd:
                 writer.close()
+
+    asyncio.run(run())
+
+
+@pytest.fixture(name="hanging_dials")
+def _hanging_dials(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A firewall drops the packets to port 1."""
+    dial = ConnectionManager.dial
+
+    async def dial_or_hang(manager: ConnectionManager, name: str, ip_address: str, port: int) -> Connection:
+        if port == 1:
+            manager._begin(name, f"{ip_address}:{port}")
+            await asyncio.Event().wait()
+        return await dial(manager, name, ip_address, port)
+
+    monkeypatch.setattr(ConnectionManager, "dial", dial_or_hang)
+
+
+@pytest.mark.usefixtures("hanging_dials")
+def test_peer_connects_while_the_dial_to_it_hangs() -> None:
+    async def run() -> None:
+        a = TransportNode("a")
+        b = TransportNode("b")
+        async with closing(a, b):
+            a.transport.addNode(peer_node("b", "127.0.0.1:1"))
+            await until(lambda: a.transport._connections.pending)
+            b.add_peer(a)
+            await until(lambda: a.transport.last_contact(node_of(a, "b")))
+            assert a.events == [("connected", "b")]
+
+    asyncio.run(run())
+
+
+@pytest.mark.usefixtures("hanging_dials")
+def test_removal_of_a_node_ends_only_the_dial_to_that_node() -> None:
+    """The name may be back at once with another address or role, which a begun handshake would not check."""
+
+    async def run() -> None:
+        a = TransportNode("a")
+        pending = a.transport._connections.pending
+        async with closing(a):
+            for name in ("b", "c"):
+                a.transport.addNode(peer_node(name, "127.0.0.1:1"))
+            await until(lambda: len(pending) == 2)
+            a.transport.dropNode(node_of(a, "b"))
+            assert [connection.peer for connection in pending] == ["c"]
+
+    asyncio.run(run())
+
+
+@pytest.mark.usefixtures("hanging_dials")
+def test_strangers_with_the_address_of_a_peer_do_not_end_the_dial_to_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Behind NAT, all connections seem to come from one address."""
+    monkeypatch.setattr("raft.network.connection_manager.PENDING_CONNECTIONS_MAX", 2)
+
+    async def run() -> None:
+        a = TransportNode("a")
+        pending = a.transport._connections.pending
+        async with closing(a):
+            a.transport.addNode(peer_node("b", "127.0.0.1:1"))
+            await until(lambda: pending)
+            with (
+                socket.create_connection(("127.0.0.1", a.port)),
+                socket.create_connection(("127.0.0.1", a.port)),
+            ):
+                await until(lambda: a.refusals)
+                assert "b" in [connection.peer for connection in pending]
+
+    asyncio.run(run())
+
+
+def test_connection_that_is_dropped_right_after_its_accept_leaves_no_socket_open(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Otherwise a flood would use up the node's file descriptors."""
+    monkeypatch.setattr("raft.network.connection_manager.PENDING_CONNECTIONS_MAX", 1)
+
+    async def run() -> None:
+        a = TransportNode("a")
+        async with closing(a):
+            # Both wait in the kernel, so the node accepts them in one turn of its event loop.
+            address = ("127.0.0.1", a.port)
+            with socket.create_connection(address) as first, socket.create_connection(address):
+                await until(lambda: select.select([first], [], [], 0)[0], deadline_s=10)
+                assert first.recv(1) == b""
 
     asyncio.run(run())

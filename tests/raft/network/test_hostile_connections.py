@@ -10,6 +10,7 @@ import pytest
 from node.certificates.issuing import create_ca, issue
 from raft.errors import Refusal
 from raft.identity import NodeIdentity, peer_node
+from raft.network.handshake import Handshake, refusal_payload
 from raft.network.tls import FileCredentials
 from raft.settings import TlsFiles
 from tests.raft.transports import TransportNode, closing, node_of, until
@@ -99,5 +100,21 @@ def test_strangers_neither_flood_the_log_nor_hide_a_member(monkeypatch: pytest.M
             await until(lambda: problems)
             assert "another cluster" in a.refusals[-1][1]
             assert len(a.refusals) == 17
+
+    asyncio.run(run())
+
+
+def test_refusal_before_a_hello_changes_no_status(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A removed replica could otherwise raise the alert about another cluster."""
+    monkeypatch.setattr(Handshake, "start", lambda _self: refusal_payload(Refusal("cluster-id", "")))
+
+    async def run() -> None:
+        problems: list[Refusal] = []
+        a = TransportNode("a", refused=lambda _, refusal: problems.append(refusal))
+        removed = TransportNode("removed", role="replica")
+        async with closing(a, removed):
+            await removed.transport._connections.dial("a", "127.0.0.1", a.port)
+            await until(lambda: a.refusals)
+            assert problems == []
 
     asyncio.run(run())

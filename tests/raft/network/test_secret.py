@@ -7,6 +7,7 @@ import random
 import socket
 import ssl
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from cryptography import x509
@@ -14,6 +15,7 @@ from cryptography import x509
 from node.certificates.issuing import create_ca
 from raft.identity import NodeIdentity, peer_node
 from raft.network.certificates import derive_certificate, read_identity
+from raft.network.tls import SecretCredentials
 from raft.secret import derive_key, find_weakness
 from tests.raft.transports import SECRET, TransportNode, closing, until
 from tests.support.raft.certificates import files_of
@@ -159,3 +161,19 @@ def test_wrong_secret_is_logged_once_on_each_side(monkeypatch: pytest.MonkeyPatc
                 assert node.events == []
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize("lack", ["/proc", "memfd_create"])
+def test_secret_works_in_a_strict_container(monkeypatch: pytest.MonkeyPatch, lack: str) -> None:
+    def load(_context: ssl.SSLContext, path: str) -> None:
+        assert not path.startswith(lack)
+        loaded.append(Path(path).read_bytes())
+
+    loaded: list[bytes] = []
+    monkeypatch.setattr(ssl.SSLContext, "load_cert_chain", load)
+    if lack == "/proc":
+        monkeypatch.setattr(Path, "is_dir", lambda _path: False)
+    else:
+        monkeypatch.setattr("ctypes.CDLL", lambda _name: Mock(memfd_create=Mock(return_value=-1)))
+    SecretCredentials(SECRET)
+    assert derive_certificate(SECRET).key in loaded[0]

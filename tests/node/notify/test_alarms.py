@@ -69,6 +69,9 @@ class Nodes:
         self.notifications: list[Notification] = []
         self.message_sizes: list[int] = []
         self.recorded: list[str] = []
+        self.reports: list[ReportNode | ReportProblem] = []
+        self.now_ms = 0
+        """The time at which the nodes see problems."""
         self._clock = itertools.count(1_000)
         for name in ("ns1", "ns2", "ns3"):
             self.start(name)
@@ -97,6 +100,7 @@ class Nodes:
     async def _record(self, report: ReportNode | ReportProblem) -> bool:
         if self.has_log:
             self.recorded.append(report.detail)
+            self.reports.append(report)
         return self.has_log
 
     def run(self, rounds: int, *problems: SeenProblem, seen_by: str = "") -> list[tuple[str, str, str]]:
@@ -106,7 +110,7 @@ class Nodes:
             for _ in range(rounds):
                 shared = {name: json.dumps(alarms.shared()) for name, (_, alarms) in self.running.items()}
                 for rank, (name, (tracker, alarms)) in enumerate(self.running.items()):
-                    tracker.update(problems if seen_by in ("", name) else ())
+                    tracker.update(problems if seen_by in ("", name) else (), now_ms=self.now_ms)
                     peers = {peer: json.loads(text) for peer, text in shared.items() if peer != name}
                     is_halted = name in self.halted
                     view = ClusterView(rank, self.has_quorum, peers, is_halted, services={"www.example.org"})
@@ -248,6 +252,42 @@ def test_an_end_that_could_not_be_sent_survives_a_restart(tmp_path: Path) -> Non
     nodes.cannot_send = set()
     nodes.start("ns1")
     assert nodes.run(LONG) == [("ns1", "problem.ended", "answers_slow ns2")]
+    assert nodes.recorded == ["ns2 is slow"], "the event list got the end before the restart"
+
+
+def test_end_that_was_never_sent_is_dropped_if_the_problem_lasts(tmp_path: Path) -> None:
+    """Two nodes lose their uplink, and end the alarm of the third. A restart brings the link back."""
+    nodes = Nodes(tmp_path)
+    nodes.run(LONG, SLOW, seen_by="ns3")
+    cut_off = nodes.running.pop("ns3")
+    nodes.cannot_send = {"ns1", "ns2"}
+    nodes.run(LONG)
+    nodes.cannot_send = set()
+    nodes.start("ns1")
+    nodes.start("ns2")
+    nodes.running["ns3"] = cut_off
+    assert nodes.run(LONG, SLOW, seen_by="ns3") == []
+
+
+def test_end_is_sent_after_a_restart_of_all_if_the_sender_has_lost_its_file(tmp_path: Path) -> None:
+    nodes = Nodes(tmp_path)
+    nodes.run(LONG, SLOW)
+    (tmp_path / "ns1").unlink()
+    for name in nodes.running:
+        nodes.start(name)
+    assert nodes.run(2 * LONG) == [("ns2", "problem.ended", "answers_slow ns2")]
+
+
+def test_problem_keeps_the_time_of_its_beginning_across_a_restart(tmp_path: Path) -> None:
+    nodes = Nodes(tmp_path)
+    del nodes.running["ns2"], nodes.running["ns3"]
+    nodes.now_ms = 100
+    nodes.run(LONG, SLOW)
+    nodes.now_ms = 200
+    nodes.start("ns1")
+    nodes.run(LONG, SLOW)
+    nodes.run(LONG)
+    assert [report.from_ms for report in nodes.reports] == [100]
 
 
 def test_the_pager_gets_the_end_of_a_problem_that_is_a_warning_after_a_restart(tmp_path: Path) -> None:
@@ -324,6 +364,17 @@ def test_failed_notifications_are_a_problem_and_are_repeated() -> None:
     nodes.cannot_send = set()
     assert nodes.run(3 * LONG, SLOW) == [("ns1", "problem.started", "answers_slow ns2")]
     assert "receiver_failing" not in [fault.code for fault in faults.present()]
+
+
+def test_critical_problem_overtakes_a_warning_that_waits() -> None:
+    nodes = Nodes()
+    del nodes.running["ns2"], nodes.running["ns3"]
+    nodes.cannot_send = {"ns1"}
+    nodes.run(LONG, SLOW)
+    nodes.run(5, SLOW, NO_QUORUM)
+    nodes.cannot_send = set()
+    sent = nodes.run(3 * LONG, SLOW, NO_QUORUM)
+    assert [event for _, event, _ in sent] == ["quorum.lost", "problem.started"]
 
 
 def test_corrected_receiver_is_tried_at_once() -> None:
@@ -452,6 +503,7 @@ def test_worst_of_two_reports_of_a_problem_counts(severities: tuple[Any, ...]) -
     [
         ("nothing", ["node.down ns5"], ["ns5 is unreachable"]),
         ("problem ends", ["node.up ns5"], []),
+        ("problem ended hours ago", [], []),
         ("another node sends", [], []),
         ("receiver is deleted", [], ["ns5 is unreachable"]),
     ],
@@ -480,8 +532,8 @@ def test_alarm_that_waits_behind_a_slow_one_is_sent_only_if_it_is_still_due(
     settings = NotifierSettings("prod", receivers)
     alarms = Alarms("ns1", tracker, lambda: settings, send, record, itertools.count(1_000).__next__)
 
-    async def run_rounds() -> None:
-        for _ in range(LONG):
+    async def run_rounds(rounds: int = LONG) -> None:
+        for _ in range(rounds):
             tracker.update(problems)
             alarms.update(ClusterView(0, True, peers))
             await asyncio.sleep(0)
@@ -490,6 +542,9 @@ def test_alarm_that_waits_behind_a_slow_one_is_sent_only_if_it_is_still_due(
         await run_rounds()
         if change == "problem ends":
             problems.pop()
+        elif change == "problem ended hours ago":
+            problems.pop()
+            await run_rounds(2 * ENDED_ROUNDS)
         elif change == "another node sends":
             peers["ns2"] = [
                 alarm | {"delivered": ["ops", ""]} for alarm in alarms.shared()
@@ -529,6 +584,13 @@ def test_hidden_problem_has_not_ended() -> None:
     nodes.run(LONG, UNSAVED, SLOW)
     assert nodes.run(LONG, HALTED, UNSAVED) == [("ns1", "problem.started", "node_halted ns2")]
     assert [event for _, event, _ in nodes.run(LONG)] == ["problem.ended"] * 3
+
+
+def test_short_problems_before_and_after_an_outage_do_not_add_up() -> None:
+    nodes = Nodes()
+    nodes.run(4, SLOW)
+    nodes.run(LONG, down("ns2"))
+    assert nodes.run(1, SLOW) + nodes.run(LONG) == [("ns1", "node.up", "ns2")]
 
 
 def test_word_of_one_resolver_outlasts_a_reboot_of_its_node() -> None:

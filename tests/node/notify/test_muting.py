@@ -1,5 +1,7 @@
 """Expected failures open no alert, and every alert gets its end."""
 
+import pickle
+
 import pytest
 from immutables import Map
 
@@ -197,6 +199,26 @@ def test_muted_events_are_forgotten_with_the_events() -> None:
         state = State(events=Map({number: vote}), events_next=number + 1)
         assert muted.find_reason(state, number) == "maintenance"
     assert muted.find_reason(state, 0) is None
+
+
+def test_end_stays_muted_after_its_beginning_has_left_the_events() -> None:
+    down = Event(1, 0, 0, "service.down", "www", {"maintenance": "yes"})
+    up = Event(2, 0, 0, "service.up", "www")
+    muted = MutedEvents()
+    muted.find_reason(State(events=Map({0: down}), events_next=1), 0)
+
+    assert muted.find_reason(State(events=Map({20_000: up}), events_next=20_001), 20_000) == "maintenance"
+
+
+@pytest.mark.parametrize("kind", ["vote.cast", "zone.refresh_failed"])
+def test_subjects_that_come_and_go_do_not_fill_the_memory(kind: str) -> None:
+    """The addresses of a host name change all the time, and so do the zones of a catalog."""
+    muted = MutedEvents()
+    for number in range(200):
+        event = Event(number, 0, 0, kind, f"subject-{number}")
+        muted.find_reason(State(events=Map({number: event}), events_next=number + 1), number)
+
+    assert len(pickle.dumps(muted)) < 1_000
 
 
 def test_flood_of_events_does_not_make_an_old_one_a_repetition_of_itself() -> None:

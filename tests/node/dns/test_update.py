@@ -803,6 +803,15 @@ def test_planning_does_not_read_a_large_rrset(monkeypatch: pytest.MonkeyPatch) -
     assert len(log.state.zones[ZONE].get(from_text("full.example."), dns.rdatatype.MX).rdatas) == 499
 
 
+def test_large_rrset_with_a_comment_can_be_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Clients delete an RRset, and add all of its records again."""
+    monkeypatch.setattr("node.dns.update._PLANNING_STEPS_MAX", 1_500)
+    texts = [f"{number} mail.example." for number in range(60)]
+    log = Log(msgspec.structs.replace(rrset("full.example.", "MX", *texts), comments="relays"))
+
+    assert send_update(log, lambda u: u.replace("full", 60, "MX", *texts)) == (dns.rcode.NOERROR, "")
+
+
 def test_work_for_names_in_an_update_is_limited() -> None:
     """Each pointer of two bytes stands for 120 labels."""
     long_name = from_text("a." * 119 + "a", ZONE)

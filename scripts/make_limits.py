@@ -36,7 +36,7 @@ LIMITS = {
         "state.changes.plan:DIFFERENCES_MAX": "Differences that one `qdns apply` can apply",
         "state.changes.plan:PATTERNS_MAX": "Patterns of [`ignore`](api.md#ignored-records) in one file",
         "state.changes.plan:PATTERNS_PER_DOMAIN_MAX": "Patterns of `ignore` in one zone that have the same fixed part",
-        "dns.update:RECORDS_MAX": "Records in one dynamic update (RFC 2136)",
+        "zone.rrset:MESSAGE_BYTES_MAX": "Size of one dynamic update (RFC 2136)",
         "compat.dyndns:HOSTS_MAX": "Host names in one DynDNS request from a router",
         "api.v1.zone_files:FILE_BYTES_MAX": "Size of a zone file",
         "zone.files.zone_file:RECORDS_MAX": "Records in a zone file",

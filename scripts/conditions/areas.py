@@ -49,7 +49,8 @@ AREAS = {
         "tests/node/api/test_*service*.py tests/node/state/test_*service*.py tests/node/*/test_overrides.py "
         "tests/node/state/test_health*.py tests/node/state/test_host*.py tests/node/state/test_*outages.py "
         "tests/node/state/test_worse*.py tests/node/api/test_first_addresses.py "
-        "tests/node/api/test_check_previews.py tests/node/state/test_followed_ttls.py",
+        "tests/node/api/test_check_previews.py tests/node/state/test_followed_ttls.py "
+        "tests/node/cli/test_endpoint_names.py tests/node/cli/test_check_advice.py tests/node/probe/test_turns.py",
     ),
     "push": Area(
         "node/push",

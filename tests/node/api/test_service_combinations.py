@@ -120,6 +120,12 @@ def test_file(api: Api, settings: dict[str, Any], expected: list[str] | str) -> 
         assert service == replace(stored, fqdn=service.fqdn, zone=service.zone)
 
 
+def test_client_certificate_needs_grpc_over_tls(api: Api) -> None:
+    response = api.put(PATH, json=BASE | {"healthcheck": {"url": "grpc://{}:1", "credentials": "shop"}})
+    assert response.status_code == 422
+    assert "no effect without TLS" in response.text
+
+
 def priorities(api: Api) -> list[int]:
     return [endpoint["priority"] for endpoint in api.get(PATH).json()["endpoints"]]
 

@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.api.http.body_data import read_data
 from node.health.check import (
     OPTIONS,
     BadCheck,
@@ -89,6 +90,17 @@ def test_options_of_kinds() -> None:
     assert str(caught.value) == "method has no meaning in a check of kind tcp"
     assert with_options(read_check("http://{}"), {"method": "HEAD"}).method == "HEAD"
     assert all(hasattr(Check("tcp", 1), field) for fields in OPTIONS.values() for field in fields)
+
+
+@pytest.mark.parametrize(
+    ("old_url", "new_url"),
+    [("dns://{}:53/www.example.org?type=AAAA", "dns://{}:53"), ("grpc://{}:50051/shop", "grpc://{}:50051")],
+)
+def test_nothing_of_the_old_url_stays_in_an_exported_check_that_gets_a_new_one(
+    old_url: str, new_url: str
+) -> None:
+    edited = to_data(read_check(old_url)) | {"url": new_url}
+    assert read_data(Check, edited) == read_check(new_url)
 
 
 def test_composite() -> None:

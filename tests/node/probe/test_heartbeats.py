@@ -3,10 +3,10 @@
 import asyncio
 
 from node.health.check import Check
-from node.state.model.command import CastVotes, ClearVotes
+from node.state.model.command import CastVotes, ClearVotes, HealthVote
 from node.zone.name import from_text
 from tests.support.probe.probers import run_probers
-from tests.support.probe.virtual_time import World, service
+from tests.support.probe.virtual_time import REFUSED, World, not_committed, service, until
 
 NODES = ("ns1", "ns2", "ns3")
 JOBS = from_text("jobs.example.test")
@@ -138,6 +138,36 @@ def test_removed_down_vote_is_not_cast_again() -> None:
         assert [command.votes[0].up for command in commands if command.node == "ns2"] == [True, False] * 3
 
     run(script)
+
+
+async def send_heartbeat_during_election(world: World) -> None:
+    """Leave ns1 with a heartbeat that its voter has not seen, as it waits to repeat a vote on another service."""
+    await send_heartbeats(world, 5, "ns1")
+    world.outcomes = [not_committed()] * 1_000
+    world.put(service("www", "192.0.2.2", probe_from=("ns1",)))
+    await send_heartbeats(world, 15, "ns1")
+    world.do(CastVotes("ns2", (HealthVote(JOBS, ADDRESS, up=False),)))
+    proposals = len(world.proposed)
+    await until(lambda: len(world.proposed) > proposals)
+    world.probers["ns1"].record_heartbeat(JOBS, ADDRESS)
+    world.outcomes.clear()
+
+
+def test_heartbeat_does_not_count_for_the_check_that_replaces_heartbeats() -> None:
+    world_ = world()
+    world_.answers[ADDRESS] = REFUSED
+
+    async def script(_) -> None:
+        await asyncio.sleep(0.2)
+        await send_heartbeat_during_election(world_)
+        world_.put(service("jobs", ADDRESS))
+        world_.do(CastVotes("ns2", (HealthVote(JOBS, ADDRESS, up=False),)))
+        world_.log.clear()
+        await asyncio.sleep(10)
+
+    run_probers(world_, script)
+    votes = [vote for command in world_.log if isinstance(command, CastVotes) for vote in command.votes]
+    assert {vote.up for vote in votes if vote.fqdn == JOBS} == {False}
 
 
 def test_heartbeats_missed_during_suspension_do_not_count() -> None:

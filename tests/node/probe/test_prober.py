@@ -510,6 +510,30 @@ def test_contrary_vote_of_other_node_triggers_probe():
     assert round(good[-1] - good[1]) % 60 == 0  # what came in between did not move the beat
 
 
+def test_deleted_service_is_not_probed_again_if_its_cancelled_probe_ends_with_an_error():
+    probed = []
+
+    class BrokenCleanup(World):
+        async def _probe(self, node, fqdn, address, timeout_s):
+            probed.append(address)
+            try:
+                await asyncio.sleep(0.9)
+            except asyncio.CancelledError:
+                raise OSError("cannot close the connection") from None
+            return UP
+
+    definition = service("www", "192.0.2.1")
+    world = BrokenCleanup(definition, nodes=ALONE)
+
+    async def script(_):
+        await until(lambda: probed)
+        world.do(DeleteService(definition.fqdn))
+        await asyncio.sleep(10)
+
+    run_probers(world, script)
+    assert probed == ["192.0.2.1"]
+
+
 def test_stop_cancels_probes():
     world = World(service("www", "192.0.2.1", "192.0.2.2"))
 

@@ -1,15 +1,27 @@
 """A node withdraws its vote if it cannot probe the endpoint any more."""
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 from structlog.testing import capture_logs
 
 from node.health.check import Check
+from node.probe.endpoint_probe import EndpointProbe, config_of
+from node.probe.isolation import IsolationDetector
 from node.probe.result import ProbeResult
-from node.state.model.command import CastVotes, ChangeZone, DeleteService, PutZone
-from node.state.model.command_types import PutRRset, WithdrawVotes
+from node.probe.voter import Voter
+from node.state.model.command import (
+    AddressReport,
+    CastVotes,
+    ChangeZone,
+    DeleteService,
+    HealthVote,
+    PutZone,
+    ReportAddresses,
+)
+from node.state.model.command_types import EndpointKey, PutRRset, SetOverrides, WithdrawVotes
 from node.state.service_explanation import explain_service
 from node.state.state import Accepted
 from node.zone.name import from_text
@@ -311,3 +323,44 @@ def test_entries_without_effect_do_not_flood_the_log(result):
         run_probers(world, script)
     assert 1 < len(world.proposed) < 10
     assert "vote.failed" not in [log["event"] for log in logs]
+
+
+def test_late_heartbeat_invents_no_down_vote():
+    """The voter has waited for a leader for longer than the lease, and by now this node has no opinion."""
+    jobs = service("jobs", ONE, check=Check("push", 0, lease_s=20))
+    world = World(jobs)
+    world.do(CastVotes("ns2", (HealthVote(jobs.fqdn, ONE, up=False),)))
+    probe = EndpointProbe.of(jobs.fqdn, jobs.endpoints[0], config_of(jobs))
+    probe.has_new_heartbeat = True
+    voter = Voter("ns1", lambda: world.state, world.propose, IsolationDetector(60), 0, Mock(), Mock())
+    voter.compare([probe])
+    assert voter.next_command() is None
+
+
+def test_vote_on_a_drained_address_that_has_left_its_host_name_is_no_failure():
+    """A client that keeps changing the addresses must not make the voter back off for all services."""
+    www = service("www", "lb.example.net", **OPTIONS)
+    resolver = StubResolver()
+    resolver.put("lb.example.net", ONE, TWO, ttl_s=300)
+    late_votes = []
+
+    class ChangingWorld(World):
+        async def propose(self, command):
+            if isinstance(command, CastVotes) and not command.votes[0].up:
+                late_votes.append(command)
+                resolver.put("lb.example.net", ONE)
+                self.do(ReportAddresses("ns1", (AddressReport(www.fqdn, "lb.example.net", (ONE,)),)))
+            return await super().propose(command)
+
+    world = ChangingWorld(www, nodes=ALONE)
+
+    async def script(_):
+        await until(lambda: world.votes("www") == {ONE: True, TWO: True})
+        world.do(SetOverrides((EndpointKey(www.fqdn, TWO),), "drain"))
+        world.answers[TWO] = REFUSED
+        await until(lambda: late_votes)
+        await asyncio.sleep(0.05)
+
+    with capture_logs() as logs:
+        run_probers(world, script, resolver=resolver)
+    assert "vote.outcome_unknown" not in [log["event"] for log in logs]

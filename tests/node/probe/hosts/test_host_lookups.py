@@ -716,6 +716,21 @@ def test_silence_of_the_addresses_found_shows_isolation():
     run_probers(world, script, resolver=resolver)
 
 
+def test_restarted_node_votes_a_target_down_before_its_first_lookup_has_ended():
+    """That lookup may wait behind thousands of others, and the cluster knows the addresses."""
+
+    class BusyResolver(StubResolver):
+        async def look_up(self, name, type_, timeout_s):
+            await asyncio.Event().wait()
+
+    world = World(service("www", LB, answer="cname", interval_ms=1_000), nodes=ALONE)
+    run_for(5, world, resolving("192.0.2.1"))
+    assert world.votes("www") == {LB: True}
+    world.answers["192.0.2.1"] = REFUSED
+    run_for(3, world, BusyResolver())
+    assert world.votes("www") == {LB: False}
+
+
 def test_probe_address_replaces_the_addresses_found():
     world = World(replace(service("www"), endpoints=(Endpoint(HostName(LB), probe_address="192.0.2.9"),)))
     run_for(10, world, resolving("192.0.2.1"))

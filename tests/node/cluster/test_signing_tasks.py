@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import count
+from unittest.mock import Mock, patch
 
 import pytest
 from structlog.testing import capture_logs
@@ -289,6 +290,18 @@ def test_a_large_zone_is_signed_in_parts() -> None:
     assert all(scene.state.zones[ZONE].get(each.name, RRSIG) for each in records)
 
 
+def test_parts_of_a_large_zone_do_not_wait_for_the_next_second() -> None:
+    """After a restore, resolvers reject each name until its expired signatures are renewed."""
+    scene = Scene()
+    records = [make_rrset(from_text(f"h{number}.example.org"), A, 60, [bytes(4)]) for number in range(150)]
+    scene.do(ChangeZone(ZONE, tuple(map(PutRRset, records))))
+    scene.sign()
+    periods = Mock(side_effect=asyncio.CancelledError)
+    with patch("node.cluster.signing_tasks.next_period", periods), pytest.raises(asyncio.CancelledError):
+        asyncio.run(scene.tasks._repeat(scene.tasks.sign_once))
+    assert scene.state.signing[ZONE].step == "signed"
+
+
 def test_parts_are_small_while_others_write() -> None:
     scene = Scene()
     records = [make_rrset(from_text(f"h{number}.example.org"), A, 60, [bytes(4)]) for number in range(600)]
@@ -339,6 +352,27 @@ def test_slow_parent_does_not_delay_the_ds_of_other_zones() -> None:
     run_virtually(main)
     assert sorted(quick) == sorted(zone for zone in asked if zone in quick)
     assert len(asked) == len(quick) + DS_QUERIES_PER_PARENT_MAX
+
+
+def test_new_step_waits_for_the_running_query_of_its_zone() -> None:
+    """Further queries would escape the limits, and could end in the wrong order."""
+    scene = Scene()
+    scene.sign()
+    asked = []
+
+    async def find_ds(zone: Name, _servers: Sequence[str]) -> ParentDs:
+        asked.append(zone)
+        await asyncio.sleep(30)
+        raise DsUnknown("no answer")
+
+    async def main() -> None:
+        tasks = SigningTasks(scene, {}, find_ds, lambda: 0.0)  # type: ignore[arg-type]
+        await tasks.check_ds_once()
+        assert isinstance(scene.do(UnsignZone(ZONE, NOW_S)), Accepted)
+        await tasks.check_ds_once()
+
+    run_virtually(main)
+    assert asked == [ZONE]
 
 
 def test_the_old_algorithm_stays_while_any_ds_has_it() -> None:
@@ -496,6 +530,14 @@ def test_refused_step_of_a_roll_over_is_tried_again_after_a_minute() -> None:
     assert scene.run(59) == []
     scene.run(1)
     assert scene.state.signing[ZONE].step != step
+
+
+def test_refused_renewal_after_a_corrected_clock_is_tried_again_after_a_minute() -> None:
+    scene = Scene(ds=None, refusals=1)
+    scene.do(SignZone(ZONE, KEYRING.new_key(ZONE), NOW_S + DAY_S))
+    assert scene.run() == [KeepSignatures]
+    assert scene.run(59) == []
+    assert KeepSignatures in scene.run(1)
 
 
 def test_names_of_a_refused_part_are_signed_later() -> None:

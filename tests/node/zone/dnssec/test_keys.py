@@ -100,6 +100,18 @@ def test_node_with_an_old_openssl_does_not_sign(sign: Mock, monkeypatch: pytest.
         Keyring(bytes(32)).new_key(APEX)
 
 
+def test_repeated_queries_cost_one_signature(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise anybody could use up the processor with queries for a name that is signed as it is answered."""
+    sign = Mock(return_value=b"signature")
+    keyring = Keyring(bytes(32))
+    key = keyring.new_key(APEX)
+    monkeypatch.setattr(keys, "sign_function", lambda *_: sign)
+    keyring.signer(APEX, key, is_cached=True)(b"answer")
+    sign.reset_mock()
+    keyring.signer(APEX, key, is_cached=True)(b"answer")
+    sign.assert_not_called()
+
+
 def test_keys_of_past_roll_overs_do_not_fill_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(keys, "_SIGNERS_MAX", 2)
     keyring = Keyring(bytes(32))

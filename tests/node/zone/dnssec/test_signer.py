@@ -126,6 +126,37 @@ def test_disabled_rrset_is_signed_like_a_deleted_one(label: str, type_: int, is_
     assert [each for each in disabled.iter_rrsets() if not each.disabled] == list(deleted.iter_rrsets())
 
 
+def test_delegation_that_goes_with_its_glue_counts_as_two_names() -> None:
+    """No other name is below it, so the size of the zone does not matter."""
+    zone, signer = zone_and_signer(is_hashed=False)
+    places = [(from_text("b", APEX), NS), (from_text("x.b", APEX), A)]
+    zone = signer.with_changes(zone, [replacement(*place, is_put=True) for place in places], 2)
+    signer.names_left = 2
+    zone = signer.with_changes(zone, [replacement(*place, is_put=False) for place in places], 3)
+    assert findings(zone) == []
+
+
+def test_comment_on_a_signature_keeps_no_deleted_name_in_the_chain() -> None:
+    """The signatures of a zone that another server has signed may have comments."""
+    empty, signer = zone_and_signer(is_hashed=True)
+    name = from_text("x.b", APEX)
+    zone = signer.with_changes(empty, [replacement(name, A, is_put=True)], 2)
+    signatures = zone.get(name, RRSIG)
+    assert signatures is not None
+    zone = with_served_rrsets(zone, [Replacement(name, RRSIG, replace(signatures, comments="old key"))])
+    zone = signer.with_changes(zone, [replacement(name, A, is_put=False)], 3)
+    assert zone.nsec3_owners == empty.nsec3_owners
+
+
+def test_record_at_the_owner_of_an_nsec3_needs_its_own_nsec3() -> None:
+    """A hash is a valid name for other records (RFC 5155 section 7.2.8)."""
+    zone, signer = zone_and_signer(is_hashed=True)
+    denial = signer.find_denial(zone, APEX)
+    assert denial is not None
+    zone = with_served_rrsets(zone, [replacement(denial.name, A, is_put=True)])
+    assert any("NSEC3: there is none" in finding for finding in findings(zone))
+
+
 @pytest.mark.parametrize(("is_hashed", "types"), [(False, b"\0\6\0\0\0\0\0\3"), (True, b"")])
 def test_name_that_is_kept_without_records_is_proven_to_exist(is_hashed: bool, types: bytes) -> None:
     """A service without addresses gets NODATA. Its NSEC lists only RRSIG and NSEC, and its NSEC3 nothing."""

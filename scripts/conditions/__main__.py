@@ -72,7 +72,8 @@ def search(area: Area, arguments: argparse.Namespace) -> int:
     mutants = [mutant for name, mutant in names.items() if name.startswith(tuple(arguments.only))]
     if arguments.sample is not None:
         mutants = random.Random(arguments.seed).sample(mutants, min(arguments.sample, len(mutants)))
-    tests = arguments.tests or map(str, expand_paths(area.tests))
+    # pytest loses the fixtures of a folder if it returns to it, as with a/test_1.py test_2.py a/test_3.py.
+    tests = sorted(arguments.tests or map(str, expand_paths(area.tests)))
     return pytest.main(
         [*_PYTEST_OPTIONS, *tests], plugins=[MutantSearch(conditions, mutants, arguments.budget)]
     )

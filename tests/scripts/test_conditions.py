@@ -59,6 +59,18 @@ def test_survivors_are_printed(tmp_path: Path) -> None:
     assert result.returncode == 0
 
 
+def test_tests_keep_the_fixtures_of_their_folder_in_any_order(tmp_path: Path) -> None:
+    folder = tmp_path / "bar"
+    folder.mkdir()
+    (folder / "conftest.py").write_text("import pytest\n@pytest.fixture\ndef age(): return 30\n")
+    for name in ("test_first.py", "test_last.py"):
+        (folder / name).write_text("def test_age(age): assert age\n")
+    result = run_search(tmp_path, "--tests", "bar/test_first.py", "test_door.py", "bar/test_last.py")
+    assert result.stderr.splitlines() == [
+        "left out, because it fails without a mutant: test_door.py::test_broken"
+    ]
+
+
 def test_unknown_mutant_is_an_error(tmp_path: Path) -> None:
     result = run_search(tmp_path, "--only", "door.py:2:", "door.py:9:")
     assert "no mutant of this area begins with door.py:9:" in result.stderr

@@ -13,12 +13,13 @@ from node.api.context import ATTEMPTS_MAX
 from node.cluster.write_rates import WriteRates
 from node.probe.permissions import CheckPermissions
 from node.state.apply import tokens
+from node.state.model.command import DeleteService, PutService
 from node.state.model.command_types import AddUserToken, ApiToken, PutUser
 from node.state.name_servers import source_zone
 from node.zone.name import format_name
 from raft.proposal import Unknown
 from tests.support.api.cluster_tables import Node
-from tests.support.api.fake_cluster import Api, FakeCluster
+from tests.support.api.fake_cluster import WWW, Api, FakeCluster
 from tests.support.api.forms import hidden
 from tests.support.api.tokens import ADMIN, bearer, digest_of
 from tests.support.api.users import PASSWORD, password_hash, send, session_of
@@ -257,6 +258,22 @@ def test_check_with_secrets_needs_confirmation_even_if_this_node_permits_it(api:
     body = {"healthcheck": check, "endpoints": ["192.0.2.66"]}
     refused = api.put("/v1/services/thief.example.org", json=body, headers=add_session(api))
     assert "needs confirmation" in refused.text
+
+
+def test_creating_a_service_again_in_a_batch_needs_confirmation(api: Api) -> None:
+    """The same check would come back as an administrator's, which may probe the node's own machine."""
+    api = Api(api.cluster, prober__permissions__refusal=CheckPermissions().refusal)
+    path = "/v1/services/www.example.org"
+    body = {"healthcheck": "http://{}:80/", "endpoints": ["127.0.0.1"]}
+    assert api.put(path, json=body, headers=bearer(ADMIN)).is_success
+    written = api.cluster.state.services[WWW].service
+    api.cluster.do(DeleteService(WWW))
+    api.cluster.do(PutService(written, is_limited=True))
+
+    operations = [{"method": "DELETE", "path": path}, {"method": "PUT", "path": path, "body": body}]
+    response = api.call("POST", "/v1/batch", json={"operations": operations}, headers=add_session(api))
+    assert api.cluster.state.services[WWW].limited == ("127.0.0.1",)
+    assert "needs confirmation" in response.text
 
 
 def test_confirmation_needs_the_second_factor(api: Api) -> None:

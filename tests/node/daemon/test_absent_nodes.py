@@ -18,11 +18,14 @@ from node.daemon import absent_nodes
 from node.daemon.absent_nodes import check_absent_nodes, find_absent_nodes
 from node.dns.worker.process import make_notice
 from node.monitoring.context import FileSettings
-from node.state.model.command import Member, PutService, Seed
+from node.state.model.command import ChangeZone, Member, PutService, PutZone, Seed
+from node.state.model.command_types import DeleteRRset, PutRRset
 from node.state.node_tags import NodeTags
 from node.util.behind import BEHIND_S
 from node.util.faults import ANSWERS_OUTDATED, faults
-from tests.support.api.fake_cluster import SEED, ZONE, FakeCluster, Peer, service
+from node.zone.name import from_text
+from node.zone.rrset import A, make_rrset
+from tests.support.api.fake_cluster import SEED, SETTINGS, ZONE, FakeCluster, Peer, service
 
 
 @pytest.mark.parametrize("connects", [False, True])
@@ -128,6 +131,29 @@ def test_stranger_at_the_private_address_does_not_hide_the_node(network: Network
     network.outdated[PUBLIC] = "ns3"
     network.refusing.add(PRIVATE)
     assert network.check() == ["ns3"]
+
+
+def test_node_that_has_missed_only_a_deletion_is_found_among_many_zones(
+    network: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = network.cluster
+    old = make_rrset(from_text("old", ZONE), A, 60, [bytes([192, 0, 2, 7])])
+    cluster.do(ChangeZone(ZONE, (PutRRset(old),)))
+    for number in range(10):
+        cluster.do(PutZone(from_text(f"zone{number}.example"), SETTINGS))
+    zones_of_ns3 = cluster.state.zones
+    cluster.do(ChangeZone(ZONE, (DeleteRRset(old.name, A),)))
+
+    async def exchange_udp(packet: bytes, _address: tuple[str, int], _timeout_s: float) -> bytes:
+        response = dns.message.make_response(dns.message.from_wire(packet))
+        response.flags |= dns.flags.AA
+        name = response.question[0].name
+        soa = f". . {zones_of_ns3[from_text(name.to_text())].serial} 1 1 1 1"
+        response.answer.append(dns.rrset.from_text(name, 5, "IN", "SOA", soa))
+        return response.to_wire()
+
+    monkeypatch.setattr(nodes, "exchange_udp", exchange_udp)
+    assert network.check(listen="192.0.2.3:53") == ["ns3"]
 
 
 @pytest.mark.parametrize("nsid", ["", "ns2"])

@@ -43,7 +43,7 @@ from tests.support.push.memory_target import (
     until,
     with_target,
 )
-from tests.support.push.nodes import FIRST, SECOND, THIRD, PusherNodes, run_pushers
+from tests.support.push.nodes import FIRST, SECOND, THIRD, PusherNodes, run_pushers, watch_calls
 from tests.support.state.restore import restore
 
 
@@ -691,6 +691,26 @@ def test_reload_retries_a_failing_target_without_a_new_secret() -> None:
         assert nodes.attempts == [False, True]
 
     run_virtually(main())
+
+
+def test_unrelated_reload_during_a_push_keeps_a_refused_name_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each change of a receiver, a TSIG key or another target reloads the settings."""
+    app = from_text("app", ZONE)
+    log = with_target("192.0.2.1", "192.0.2.2")
+    log.do(PutService(service("192.0.2.9", fqdn=app)))
+
+    async def scenario(nodes: PusherNodes) -> None:
+        pusher = nodes.pushers[FIRST]
+        nodes.server.refused = {app}
+        await until(lambda: nodes.server.refusals >= 3, "refused again")
+        updates = watch_calls(monkeypatch, "replace", delay_s=0.2)
+        log.vote("192.0.2.1", up=False)
+        await until(lambda: updates, "the failover is on its way")
+        pusher.reload(PusherSettings())
+        await asyncio.sleep(1)
+        assert state_of(pusher) == "partial"
+
+    run_pushers(scenario, log, retry_first_s=4)
 
 
 def test_wait_for_a_refused_name_doubles() -> None:

@@ -167,6 +167,8 @@ CASES: dict[str, tuple[dict[str, Any], list[EndpointFacts], list[str]]] = {
     "13 new endpoint waits": (PUBLISHED_FALLBACK, [new(B), up(IPV6)], [IPV6, A]),
     "13 no endpoint waits": (PUBLISHED_FALLBACK, [up(B, override="drain"), up(IPV6)], [IPV6]),
     "13 IPv6 is enough": (STANDBY | PUBLISHED_FALLBACK, [up(IPV6), up(B, priority=2)], [IPV6]),
+    # docs/limitations.md lists this under "Dead servers that stay in DNS".
+    "13 not during fail-open": (TWO | FALLBACK, [down(A), up(IPV6)], [A, IPV6]),
     "uncheckable": (FALLBACK, [down(A), unchecked(IPV6)], [C]),
     "uncheckable beside one that is up": ({}, [down(A), up(B), unchecked(IPV6)], [B, IPV6]),
     "uncheckable IPv4": (FALLBACK, [unchecked(A), down(IPV6)], [C]),

@@ -55,7 +55,8 @@ AREAS = {
     "push": Area(
         "node/push",
         "tests/node/push tests/node/config/test_push.py tests/node/api/test_push_steering.py "
-        "tests/node/state/test_catalogs.py tests/node/state/test_signing.py tests/node/daemon/test_absent_nodes.py",
+        "tests/node/state/test_catalogs.py tests/node/state/test_signing.py tests/node/daemon/test_absent_nodes.py "
+        "tests/node/api/test_cluster_tables.py",
     ),
     "probe": Area(
         "node/probe/voter.py node/probe/isolation.py node/probe/prober.py", "tests/node/probe tests/failover"

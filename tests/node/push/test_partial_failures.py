@@ -2,13 +2,15 @@
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
 from node.push import write_proofs
+from node.push.delivery import ServerRRsets
+from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.state.apply.push_targets import TARGET
 from node.state.model.command import Command, PutService, PutZone
@@ -138,6 +140,45 @@ def test_failure_of_another_node_makes_the_assigned_one_read_a_provider(
 
     hide_serials(monkeypatch)
     run_pushers(scenario)
+
+
+def test_failover_reaches_a_provider_that_fails_to_list_the_zone(monkeypatch: pytest.MonkeyPatch) -> None:
+    read = MemoryClient.read
+
+    async def read_single_rrset(client: MemoryClient, zone: Name, keys: Collection[Key]) -> ServerRRsets:
+        if len(keys) > 1:
+            raise PushError("retryable", "silent", "the provider did not respond in time")
+        return await read(client, zone, keys)
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        monkeypatch.setattr(MemoryClient, "read", read_single_rrset)
+        await until(lambda: False in nodes.attempts, "a full reading fails", 70, every_s=1)
+        nodes.log.vote("192.0.2.1", up=False)
+        await until(lambda: nodes.server.rdatas() == addresses("192.0.2.2"), "withdrawn", 35, every_s=1)
+
+    log = with_target("192.0.2.1", "192.0.2.2")
+    log.do(PutService(service("192.0.2.9", fqdn=from_text("shop", ZONE))))
+    run_alone(scenario, log)
+
+
+def test_change_by_others_during_a_full_reading_is_found_by_its_serial(monkeypatch: pytest.MonkeyPatch) -> None:
+    read = MemoryClient.read
+
+    async def read_before_other_writer(client: MemoryClient, zone: Name, keys: Collection[Key]) -> ServerRRsets:
+        monkeypatch.undo()
+        present = await read(client, zone, keys)
+        client.server.put(rrset("www", "A", "198.51.100.7"))
+        return present
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        monkeypatch.setattr(MemoryClient, "read", read_before_other_writer)
+        nodes.pushers[FIRST].refresh("far")
+        await asyncio.sleep(12)
+        assert nodes.server.rdatas() == addresses("192.0.2.1", "198.51.100.7")
+
+    run_alone(scenario, with_target("192.0.2.1"))
 
 
 def test_slow_server_is_tested_without_missing_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:

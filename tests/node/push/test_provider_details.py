@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import json
 from typing import Any
+from unittest.mock import Mock
 from urllib.parse import urlsplit
 
 import dns.rcode
@@ -241,6 +242,18 @@ def test_error_does_not_quote_a_request_that_the_response_repeats(monkeypatch: p
     answer_writes(monkeypatch, fake, (400, {}, {"authorization": f"Bearer {fake.token}"}))
     (error,) = push(connect(monkeypatch, "gandi", fake), FAILOVER).failed.values()
     assert fake.token not in str(error)
+
+
+def test_nested_errors_without_a_message_are_searched_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """If each level doubled the work, a response of 500 bytes would stop the node's event loop."""
+    depth = 8
+    body: dict[str, Any] = {}
+    for _ in range(depth):
+        body = {"errors": [body]}
+    search = Mock(wraps=http_client.error_message)
+    monkeypatch.setattr(http_client, "error_message", search)
+    assert search(body) == ""
+    assert search.call_count < 20 * depth
 
 
 @pytest.mark.parametrize(

@@ -256,6 +256,7 @@ def test_missing_zone_does_not_stop_others() -> None:
         await until(lambda: nodes.server.rdatas() == addresses("192.0.2.1"), "the other zone")
         await until(lambda: state_of(nodes.pushers[THIRD]) == "partial", "reported")
         assert "zone example.net." in state_and_reason(nodes.pushers[THIRD])[1]
+        assert nodes.server.rdatas(moved.fqdn) == ()
         nodes.server.refused = set()
         await until(lambda: nodes.server.rdatas(moved.fqdn) == addresses("192.0.2.9"), "created there")
         await until(nodes.is_synced, "synced")

@@ -13,6 +13,7 @@ import dns.rdatatype
 import pytest
 
 from node.config.tsig import TsigSecret
+from node.dns_client import ServerAddress
 from node.push import rfc2136
 from node.push.delivery import DeliveryOptions, DeliveryResult, RecordKey, deliver
 from node.push.desired_rrsets import DesiredRRset, Key, ZonePlan
@@ -20,8 +21,8 @@ from node.push.errors import PushError
 from node.push.rfc2136 import Rfc2136
 from node.state.terms import UNWRITABLE
 from node.zone.name import relative_text
-from tests.support.push.memory_name_server import MemoryNameServer, parse_line
-from tests.support.push.memory_target import AAAA, WWW, ZONE, A, rrset
+from tests.support.push.memory_name_server import APEX, MemoryNameServer, parse_line
+from tests.support.push.memory_target import AAAA, WWW, ZONE, A, rrset, run_virtually
 from tests.support.push.rfc2136_client import no_guard
 from tests.support.push.servers import KEY_NAME, SECRET
 
@@ -188,6 +189,35 @@ def test_failover_needs_no_transfer(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dns.query, "xfr", transfer)
     assert push(make_plan([NEW], [OLD])).failed == {}
     transfer.assert_not_called()
+
+
+def test_failover_at_the_apex_needs_no_query_outside_the_zone(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A filter in front of the server may drop such queries."""
+
+    def ignore_other_zones(request: dns.message.Message) -> int:
+        if not request.question[0].name.is_subdomain(APEX):
+            raise TimeoutError
+        return dns.rcode.NOERROR
+
+    server = MemoryNameServer(monkeypatch, "@ 60 A 192.0.2.1")
+    server.find_error = ignore_other_zones
+    push(make_plan(["@ 60 A 192.0.2.2"], ["@ 60 A 192.0.2.1"]))
+    assert server.lines() == {"@ 60 A 192.0.2.2"}
+
+
+def test_server_that_needs_two_seconds_to_write_passes_its_test(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A firewall lets only UDP through, so the node has to wait for the first response."""
+    MemoryNameServer(monkeypatch, OLD)
+    exchange_udp = rfc2136.exchange_udp
+
+    async def exchange_slowly(wire: bytes, address: ServerAddress, timeout_s: float) -> bytes:
+        async with asyncio.timeout(timeout_s):
+            await asyncio.sleep(2)
+            return await exchange_udp(wire, address, timeout_s)
+
+    monkeypatch.setattr(rfc2136, "exchange_udp", exchange_slowly)
+    monkeypatch.setattr(rfc2136, "exchange_tcp", AsyncMock(side_effect=TimeoutError))
+    assert run_virtually(Rfc2136(ADDRESS).prove_writes([RecordKey(ZONE, WWW, A)])) == {}
 
 
 def test_large_update_is_not_sent_by_udp(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -19,7 +19,7 @@ from node.state.apply.tokens import TOKEN
 from node.state.apply.users import USER
 from node.state.model.command import Command
 from node.state.model.command_types import AddUserToken, ApiToken, PutUser, RevokeUserTokens, TryTotpCode
-from raft.proposal import Committed, Unknown
+from raft.proposal import Committed, NotCommitted, Outcome, Unknown
 from tests.support.api.fake_cluster import NOW_MS, Api, FakeCluster
 from tests.support.api.forms import fields, hidden
 from tests.support.api.rights import NODE_TOKEN, first_state, secret_of
@@ -296,6 +296,19 @@ def test_code_that_the_log_refuses_lets_nobody_in(api: Api) -> None:
     user = api.cluster.state.users["alice"]
     api.cluster.before = lambda: api.cluster.do(TryTotpCode("alice", NOW_MS // 30_000, user.index))
     assert send_code(api, ticket).status_code == 401
+
+
+@pytest.mark.parametrize("outcome", [NotCommitted("no-quorum", "no quorum"), Unknown("no answer in time")])
+def test_node_without_a_quorum_does_not_tell_which_code_is_right(api: Api, outcome: Outcome) -> None:
+    """The cluster cannot count these guesses, so a thief with the password could try all codes."""
+    add_second_factor(api)
+    ticket = ticket_of(api)
+    api.cluster.refusal = outcome
+    wrong = send_code(api, ticket, "wrong")
+    right = send_code(api, ticket)
+    assert right.status_code >= 500
+    assert wrong.status_code == right.status_code
+    assert wrong.text == right.text
 
 
 def test_five_wrong_codes_lock_for_30_seconds(api: Api) -> None:

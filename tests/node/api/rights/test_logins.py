@@ -152,6 +152,13 @@ def test_personal_token_has_only_its_own_scopes(api: Api) -> None:
     assert api.get("/v1/tokens", headers=headers).status_code == 403
 
 
+def test_revoking_a_mistyped_personal_token_fails(api: Api) -> None:
+    """After a success, the administrator would leave the stolen token valid."""
+    personal_token(api)
+    assert api.call("DELETE", "/v1/tokens/alice%2Fnwe", headers=bearer(ADMIN)).status_code == 404
+    assert api.call("DELETE", "/v1/tokens/alice%2Fnew", headers=bearer(ADMIN)).status_code == 200
+
+
 @pytest.mark.parametrize("make_session", [token_session, local_session, session_of])
 def test_logout_ends_one_session(api: Api, make_session: Callable[[Api], str]) -> None:
     first = make_session(api)

@@ -65,6 +65,13 @@ def test_restore_does_not_revive_link(api: Api) -> None:
     assert len(api.cluster.state.users) == 0
 
 
+def test_link_does_not_work_while_an_empty_cluster_waits_for_its_backup(api: Api) -> None:
+    """Only the backup knows that the link was used, and a cluster with a user would refuse the backup."""
+    api.cluster.state = FakeCluster().state
+    assert send(api, user="eve").status_code == 503
+    assert len(api.cluster.state.users) == 0
+
+
 def test_wrong_codes_are_limited(api: Api) -> None:
     statuses = [send(api, code=code).status_code for code in ("", api.context.file.setup_sha256, *"123456789")]
     assert statuses == [401] * 10 + [429]

@@ -240,7 +240,9 @@ def damage_journal(cluster: LoadedCluster) -> None:
             header, begin = read_header(path, whole, "lab", f"ns{leader}")
             offsets = replay(path, whole, begin, header.salt).offsets
             offset = offsets[len(offsets) // 2]
-            path.write_bytes(whole[: offset + 40] + bytes((whole[offset + 40] ^ 0x10,)) + whole[offset + 41 :])
+            damaged = bytearray(whole)
+            damaged[offset + 20] ^= 0x10  # in its term, because a new leader's no-op has hardly any command
+            path.write_bytes(damaged)
             cluster.nodes.start(leader)
             assert cluster.nodes.wait_ended(leader) == EXIT_DISK_FAULT
             for part in (

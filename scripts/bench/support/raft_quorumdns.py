@@ -237,6 +237,8 @@ class OursHttp(BenchmarkCluster):
             status = await self._status(number)
             if status is not None and status["state"] == "ready":
                 return
+            if (code := self._processes[number].poll()) is not None:
+                raise RuntimeError(f"n{number} has ended with the exit code {code}")
             await asyncio.sleep(0.05)
         raise TimeoutError(f"n{number} is not ready")
 

@@ -52,7 +52,7 @@ class AddressRights:
         )
 
     def _places_above(self, state: State, name: Name) -> set[_Place]:
-        # The right to a zone does not extend to the zones below it. A service's zone may not be in the cluster.
+        # The right to a zone does not extend to the zones below it. A pushed service's zone can be elsewhere.
         publisher = find_publisher(state, name)
         zones = {None, find_apex(state, name), publisher and publisher.zone}
         return self._rights.keys() & set(product(zones, iter_ancestors(name)))

@@ -104,21 +104,21 @@ class MemoryNameServer:
 
             if cut is None:
                 source = self._find_source(name)
-                found = self.rrsets.get((source, type_)) or self.rrsets.get((source, CNAME))
+                answer = self.rrsets.get((source, type_)) or self.rrsets.get((source, CNAME))
             else:
                 response.answer.append(cut)
                 try:
-                    found = parse_line(f"@ 60 CNAME {name.relativize(cut.name).concatenate(cut[0].target)}")
+                    answer = parse_line(f"@ 60 CNAME {name.relativize(cut.name).concatenate(cut[0].target)}")
                 except dns.name.NameTooLong:
                     return dns.rcode.YXDOMAIN
-            if found is None:
+            if answer is None:
                 response.authority.append(self.rrsets[APEX, SOA])
                 return dns.rcode.NOERROR if self._has_name(source) else dns.rcode.NXDOMAIN
 
-            response.answer.append(dns.rrset.from_rdata_list(name, found.ttl, found))
-            if found.rdtype == type_:
+            response.answer.append(dns.rrset.from_rdata_list(name, answer.ttl, answer))
+            if answer.rdtype == type_:
                 return dns.rcode.NOERROR
-            name = found[0].target
+            name = answer[0].target
         response.answer.clear()
         return dns.rcode.SERVFAIL
 

@@ -123,7 +123,7 @@ def test_disabled_rrset_is_signed_like_a_deleted_one(label: str, type_: int, is_
     zone = signer.with_changes(zone, [Replacement(name, type_, enabled), host], 2)
     disabled = signer.with_changes(zone, [Replacement(name, type_, replace(enabled, disabled=True))], 3)
     deleted = signer.with_changes(zone, [Replacement(name, type_, None)], 3)
-    assert [each for each in disabled.iter_rrsets() if not each.disabled] == list(deleted.iter_rrsets())
+    assert [rrset for rrset in disabled.iter_rrsets() if not rrset.disabled] == list(deleted.iter_rrsets())
 
 
 def test_delegation_that_goes_with_its_glue_counts_as_two_names() -> None:
@@ -189,8 +189,8 @@ def test_only_an_unsigned_delegation_may_lack_its_nsec3(
     denial = replace(denial, rdatas=(bytes((1, has_opt_out)) + denial.rdatas[0][2:],))
     changes = [Replacement(denial.name, NSEC3, denial), Replacement(denial.name, RRSIG, signer.sign(denial))]
     changes += [replacement(from_text("x.b", APEX), type_, is_put=True) for type_ in types]
-    found = findings(with_served_rrsets(zone, changes))
-    assert any("b.example.com. NSEC3: there is none" in finding for finding in found) == is_error
+    errors = findings(with_served_rrsets(zone, changes))
+    assert any("b.example.com. NSEC3: there is none" in finding for finding in errors) == is_error
 
 
 @pytest.mark.parametrize(("is_hashed", "lost"), [(False, NSEC), (True, NSEC3PARAM)])

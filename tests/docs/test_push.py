@@ -7,8 +7,8 @@ import re
 from pathlib import Path
 
 from tests.node.config.helpers import MINIMAL, accepted
-from tests.node.push.fakes import FAKES
 from tests.support.documents import ROOT, blocks
+from tests.support.push.providers import FAKES
 
 PAGE = ROOT / "docs" / "reference" / "push.md"
 

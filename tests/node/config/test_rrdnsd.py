@@ -22,8 +22,8 @@ from node.push.delivery import DeliveryOptions, deliver
 from node.push.desired_rrsets import DesiredRRset, ZonePlan
 from node.push.providers.dynu import Dynu
 from node.push.settings import PusherSettings
-from tests.node.push.fakes import FakeDynu
 from tests.support.push.memory_target import WWW, A, addresses, replaced_or_raise
+from tests.support.push.providers import FakeDynu
 from tests.support.secrets import CLUSTER_SECRET
 
 SEED = Path(__file__).parent / "data" / "rrdnsd.json"

@@ -21,9 +21,9 @@ from node.push.providers import http_client
 from node.push.settings import PusherSettings
 from node.state.model.command_types import Target
 from node.zone.name import Name, from_text
-from tests.node.push.fakes import FAKES, Answer, Fake, FakeCloudflare, FakeHetzner, FakePowerDns
 from tests.support.push.memory_name_server import MemoryNameServer
 from tests.support.push.memory_target import WWW, ZONE, A, addresses, run_virtually, target
+from tests.support.push.providers import FAKES, Answer, Fake, FakeCloudflare, FakeHetzner, FakePowerDns
 from tests.support.push.rfc2136_client import desired, no_guard
 from tests.support.push.servers import KEY_NAME, SECRET
 

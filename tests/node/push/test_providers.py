@@ -23,8 +23,8 @@ from node.push.settings import PusherSettings
 from node.state.model.command_types import Target
 from node.zone.name import from_text
 from node.zone.rrset import type_from_text
-from tests.node.push.fakes import FAKES, TOKEN, Fake, FakeCloudflare, FakeDynu, FakeHetzner, FakeRoute53
 from tests.support.push.memory_target import AAAA, WWW, ZONE, A, addresses, replaced_or_raise, rrset
+from tests.support.push.providers import FAKES, TOKEN, Fake, FakeCloudflare, FakeDynu, FakeHetzner, FakeRoute53
 from tests.support.push.servers import PowerDns
 
 RECORD_KINDS = ("digitalocean", "cloudflare", "dynu")

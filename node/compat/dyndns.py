@@ -20,7 +20,7 @@ from node.state.apply.signing import find_own_rrset
 from node.state.model.command import BatchCommand, ChangeZone
 from node.state.model.command_types import PutRRset
 from node.state.model.token_scopes import Need, allows
-from node.state.state import State
+from node.state.state import Refused, State
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, format_name, iter_labels
 from node.zone.rrset import AAAA, ALIAS, CNAME, A, make_rrset, with_rdatas
@@ -39,13 +39,22 @@ Address = IPv4Address | IPv6Address
 
 
 def _render_problem(problem: Problem, _state: State) -> Response:
-    """Return the failure of a whole request; after ``911`` and ``dnserr``, clients try again later."""
+    """Return the failure of a whole request.
+
+    After ``911`` and ``dnserr``, clients try again later. inadyn does so only if the status is 5xx, and else exits.
+    """
     is_temporary = problem.status == 429 or problem.status >= 500
     word = _WORDS.get(problem.code, "911" if is_temporary else "dnserr")
     headers = problem.headers | {"Qdns-Warning": json.dumps([problem.detail])}
     if problem.code == "unauthorized":  # many routers send the password only after this challenge
         headers["WWW-Authenticate"] = 'Basic realm="quorumdns"'
-    return PlainTextResponse(f"{word}\n", problem.status, headers)
+    status = problem.status if problem.code in _WORDS else 503
+    return PlainTextResponse(f"{word}\n", status, headers)
+
+
+def _refuse(refused: Refused, _state: State) -> Problem:
+    """Return ``dnserr`` for any refusal. That of a full zone would be ``badauth``, after which a router gives up."""
+    return Problem("conflict", refused.detail)
 
 
 @Route(
@@ -85,7 +94,7 @@ def update_hosts(context: ApiContext, request: Request) -> Response | Proposal:
     if not steps:
         return response
     return Proposal(
-        steps[0] if len(steps) == 1 else BatchCommand(tuple(steps)), lambda _state, _result: response
+        steps[0] if len(steps) == 1 else BatchCommand(tuple(steps)), lambda _state, _result: response, _refuse
     )
 
 
@@ -130,7 +139,9 @@ def _read_address(text: str) -> Address:
     if isinstance(address, IPv6Address):
         # A socket for both versions reports IPv4 clients as ::ffff:192.0.2.1. Packing drops a suffix such as %eth0.
         address = address.ipv4_mapped or IPv6Address(address.packed)
-    if address.is_unspecified or address.is_multicast:  # routers send 0.0.0.0 while they are offline
+    if address.is_unspecified:  # routers send it while they are offline, so they must try again
+        raise Problem("invalid", f"{address} is not the address of a host")
+    if address.is_multicast:
         raise Problem("bad_request", f"{address} is not the address of a host")
     if address.is_link_local or address.is_loopback:
         raise Problem(

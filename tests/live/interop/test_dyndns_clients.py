@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import requests
 
 from node.certificates.issuing import create_ca, issue_server_certificate
 from node.util.token_secrets import new_token_secret
@@ -21,6 +22,7 @@ from tests.support.single_node import Node
 HOME = "home.example.com"
 TOKEN = new_token_secret("router", is_short=True)
 PIPELINE_TOKEN = new_token_secret("pipeline")
+ADMIN_TOKEN = new_token_secret("admin")
 KEY_SECRET = base64.b64encode(b"the secret of the DHCP server's key").decode()
 CONFIG = """
 [[nodes]]
@@ -46,6 +48,10 @@ scopes = ["records:write zone=example.com name=home.example.com type=A,AAAA"]
 name = "pipeline"
 token = "file:pipeline.token"
 scopes = ["write"]
+[[api.tokens]]
+name = "admin"
+token = "file:admin.token"
+scopes = ["admin"]
 [[tsig]]
 name = "dhcp"
 secret = "file:dhcp.secret"
@@ -74,6 +80,7 @@ def fixture_node(tmp_path: Path) -> Iterator[Node]:
     write_private(tmp_path / "api.pem", pair.certificate.decode())
     write_private(tmp_path / "api.key", pair.key.decode())
     write_private(tmp_path / "pipeline.token", PIPELINE_TOKEN)
+    write_private(tmp_path / "admin.token", ADMIN_TOKEN)
     write_private(tmp_path / "dhcp.secret", KEY_SECRET)
     write_private(
         tmp_path / "cluster.toml",
@@ -173,17 +180,36 @@ def test_dynamic_names_survive_an_export_and_two_applies(node: Node, tmp_path: P
     node.wait_answer("first.example.com", "A", set())
 
 
+def limit_records(node: Node, folder: Path, count: int) -> None:
+    url = f"{node.url.replace('http:', 'https:')}/v1/quotas/zones/example.com"
+    body = {"records": count}
+    response = requests.put(
+        url, json=body, auth=("any", ADMIN_TOKEN), verify=str(folder / "ca.pem"), timeout=30
+    )
+    response.raise_for_status()
+
+
 def test_inadyn(node: Node, tmp_path: Path) -> None:
     def update(address: str, token: str = TOKEN) -> str:
         path = tmp_path / "inadyn.conf"
         config = documented_config("inadyn", tmp_path, token)
         config = config.replace("}", f'checkip-command = "echo {address}"\n}}')
         write_private(path, f"verify-address = false\nallow-ipv6 = true\n{config}")
-        return run("inadyn", "-1", "-n", "--force", "--no-pidfile", "-f", path, f"--cache-dir={tmp_path}")
+        words = ["inadyn", "-1", "-n", "--force", "--no-pidfile", "-f", str(path), f"--cache-dir={tmp_path}"]
+        output = ""
+        with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as inadyn:
+            for line in inadyn.stdout or ():
+                output += line
+                if "Will retry" in line:  # in ten minutes
+                    inadyn.kill()
+        return output
 
     assert "Updating cache" in update("192.0.2.7")
     node.wait_answer(HOME, "A", {"192.0.2.7"})
     assert "Updating cache" not in update("192.0.2.8", "wrong")
+    limit_records(node, tmp_path, 1)
+    assert "Will retry" in update("2001:db8::7")
+    limit_records(node, tmp_path, 100)
     assert "Updating cache" in update("2001:db8::7")
     node.wait_answer(HOME, "AAAA", {"2001:db8::7"})
     node.wait_answer(HOME, "A", {"192.0.2.7"})

@@ -12,6 +12,8 @@ from node.api.context import ATTEMPTS_MAX
 from node.api.http.routes import ROUTES
 from node.api.server import ApiServer
 from node.monitoring.context import Token
+from node.state.apply.quotas import QUOTA
+from node.state.model.quota_types import Quota
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, A, rdata_to_text
 from raft.proposal import NotCommitted
@@ -120,7 +122,8 @@ def test_each_host_has_a_line(api: Api) -> None:
     [
         ("myip=192.0.2.7", "notfqdn"),
         (f"hostname={HOME}&myip=good", "badagent"),
-        (f"hostname={HOME}&myip=0.0.0.0", "badagent"),
+        (f"hostname={HOME}&myip=0.0.0.0", "dnserr"),
+        (f"hostname={HOME}&myip=224.0.0.1", "badagent"),
         (f"hostname={HOME}&myip=169.254.0.7", "badagent"),
         (f"hostname={HOME}&myip=127.0.0.1", "badagent"),
         (f"hostname={HOME}&myip=192.0.2.7,fe80::7", "badagent"),
@@ -180,6 +183,29 @@ def test_no_success_without_quorum(api: Api) -> None:
         assert update(api, f"hostname={HOME}&myip={address}") == "911\n"
 
 
+@pytest.mark.parametrize(
+    ("quota", "word"),
+    [
+        (Quota("zone", "example.org", (("records", 1),)), "dnserr"),
+        (Quota("client", "router", (("writes_per_s", 1),)), "911"),
+    ],
+)
+def test_passing_refusal_has_a_status_that_inadyn_retries(api: Api, quota: Quota, word: str) -> None:
+    async def send_many(client: httpx.AsyncClient) -> httpx.Response:
+        for number in range(1, 100):
+            path = f"/nic/update?hostname={HOME}&myip=192.0.2.{number}"
+            response = await client.get(path, headers=basic("qdns_router"))
+            if not response.is_success:
+                break
+        return response
+
+    api.cluster.do(QUOTA.put(quota))
+    refusal = api.run(send_many)
+    assert refusal.text == f"{word}\n"
+    assert refusal.status_code == 503
+    assert "quota" in refusal.headers["Qdns-Warning"]
+
+
 def test_other_writes_refuse_repeated_parameter(api: Api) -> None:
     path = f"/v1/zones/example.org/rrsets/{HOME}/A?dry_run=true&dry_run=false"
     response = api.put(path, json={"ttl": 60, "rdatas": ["192.0.2.1"]}, headers=basic("qdns_admin"))
@@ -215,7 +241,7 @@ def test_strangers_on_own_port_take_nothing_from_the_api(cluster: FakeCluster) -
 
         url = f"http://{server.addresses[1]}{UPDATE}"
         guesses = [await client.get(url, headers=basic("wrong")) for _ in range(ATTEMPTS_MAX + 1)]
-        assert guesses[-1].status_code == 429
+        assert "too many" in guesses[-1].headers["Qdns-Warning"]
         assert (await client.get("/v1/zones", headers=basic("wrong"))).status_code == 401
         assert (await client.get(url, headers=basic("qdns_router"))).text == "good 192.0.2.7\n"
         for _, connection in (*strangers, (reader, writer)):

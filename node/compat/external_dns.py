@@ -1,7 +1,8 @@
 """The webhook provider of Kubernetes' external-dns, version 1.
 
 external-dns sends all changes in one request and repeats it until it succeeds. So ``adjust_rrsets`` takes out
-beforehand what would be refused: one wrong Ingress must not block the others. Its "endpoints" are RRsets.
+beforehand what would be refused: one wrong Ingress must not block the others. Its "endpoints" are RRsets. It deletes
+each of its RRsets that the adjusted list lacks, and it exits after any status from 400 to 499.
 
 The protocol has no warnings, and external-dns shows only the status of an error. So ``_report`` tells the
 operator what is left out.
@@ -9,8 +10,6 @@ operator what is left out.
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from http import HTTPStatus
-from typing import Annotated
 
 import msgspec
 import structlog
@@ -55,6 +54,7 @@ MEDIA_TYPE = "application/external.dns.webhook+json;version=1"
 _WRITE = "records:write"
 _WITHOUT_FINAL_DOT = frozenset(map(read_type, ("ALIAS", "CNAME", "MX", "NS", "PTR")))
 _TYPES = _WITHOUT_FINAL_DOT | frozenset(map(read_type, ("A", "AAAA", "TXT", "SRV", "NAPTR")))
+_ADDRESS_TYPES = (A, AAAA, CNAME, ALIAS)
 _Change = AddRdatas | PutRRset | RemoveRdatas
 _PROBLEM_S = 600.0
 """Seconds for which the status shows an ignored record. By default, external-dns asks again every minute."""
@@ -74,7 +74,7 @@ class WebhookRRset(Body, forbid_unknown_fields=False):
     name: str = msgspec.field(default="", name="dnsName")
     type: str = msgspec.field(default="", name="recordType")
     ttl: int = msgspec.field(default=0, name="recordTTL")
-    targets: Annotated[list[str], msgspec.Meta(max_length=RDATAS_MAX)] | None = None
+    targets: list[str] | None = None
     labels: dict[str, str] | None = None
     """Labels are not stored, because external-dns keeps them in its ownership records."""
     set_identifier: str = msgspec.field(default="", name="setIdentifier")
@@ -108,8 +108,8 @@ def _route(method: str, path: str, *, accepts_zone_scopes: bool = False) -> Rout
 
 
 def _render_problem(problem: Problem, _state: State) -> Response:
-    """Answer with status 503 in place of 409 and 429, after which external-dns would exit."""
-    if problem.code in ("conflict", "worse_answer") or problem.status == HTTPStatus.TOO_MANY_REQUESTS:
+    """Answer with status 503, so that external-dns plans again. Only an unusable token is a reason to exit."""
+    if problem.status < 500 and problem.code not in ("unauthorized", "forbidden"):
         logger.warning("external_dns.refused", detail=problem.detail)
         problem = Problem("busy", problem.detail, problem.hint)
     return problem_response(problem)
@@ -143,26 +143,22 @@ def list_rrsets(context: ApiContext, request: Request) -> Reply:
 def adjust_rrsets(context: ApiContext, request: Request) -> Response:
     """Return the desired RRsets as they will be listed. Wrong ones stay as they are, so that a typo deletes nothing."""
     state = context.state()
-    rows = []
+    accepted: list[tuple[RRset, WebhookRRset]] = []
+    kept: dict[tuple[Name, int], tuple[RRset, WebhookRRset]] = {}
     problems: dict[Name, list[str]] = defaultdict(list)
     given = [] if request.body.strip() == b"null" else read_model(list[WebhookRRset], request)
     for desired in until_cancelled(given):
-        rrset = None
         apex = ROOT
+        replaced: list[RRset] = []
         try:
             name = read_name(desired.name)
             zone = closest_zone(state, name)
             if zone is None:  # the domain filter is empty, so the names of other providers arrive, too
                 continue
             apex = zone.name
-            type_ = read_type(desired.type)
-            if reason := _why_not_writable(state, request, zone, name, type_):
-                problems[apex].append(f"{format_name(name)}: {reason}")
-                continue
-            # If reading the desired RRset fails, the present one is returned, so external-dns sees nothing to change.
-            rrset = find_own_rrset(state, zone, name, type_)
-            _require_no_set_identifier(desired)
-            rrset = _read_rrset(state, zone, desired)
+            replaced = _find_replaced(state, request, zone, name, read_type(desired.type))
+            _require_writable(state, request, desired)
+            accepted.append((_read_rrset(state, zone, desired), desired))
             if desired.properties:
                 names = ", ".join(annotation.name for annotation in desired.properties)
                 problems[apex].append(
@@ -170,67 +166,90 @@ def adjust_rrsets(context: ApiContext, request: Request) -> Response:
                 )
         except Problem as problem:
             problems[apex].append(f"{desired.name[:255]}: {problem.detail}")
-        if rrset is not None:
-            rows.append(encode(_row(rrset) | {"labels": desired.labels or {}}))
-    for apex, zone_problems in problems.items():
-        _report(apex, zone_problems)
-    return _list_response(rows)
+            kept |= {(rrset.name, rrset.type): (rrset, desired) for rrset in replaced}
+    for rrset, _ in accepted:  # otherwise external-dns might prefer the old RRset to that of a correct Ingress
+        kept.pop((rrset.name, rrset.type), None)
+    _report(problems)
+    return _list_response(
+        encode(_row(rrset) | {"labels": desired.labels or {}})
+        for rrset, desired in until_cancelled((*kept.values(), *accepted))
+    )
 
 
-def _require_no_set_identifier(given: WebhookRRset) -> None:
-    """Raise ``Problem`` for one of several sets of a name, as Route 53 has them for weights and failover.
-
-    Without its identifier, the set of a standby or one with weight 0 would get all visitors.
-    """
-    if given.set_identifier:
-        raise Problem(
-            "invalid",
-            "setIdentifier is not supported; "
-            "give each set its own name, and make these names the endpoints of a service",
-        )
+def _find_replaced(state: State, request: Request, zone: Zone, name: Name, type_: int) -> list[RRset]:
+    """Return the client's present RRsets whose place one of this name and type would take."""
+    rivals = {A: (CNAME, ALIAS), AAAA: (CNAME, ALIAS), CNAME: _ADDRESS_TYPES, ALIAS: _ADDRESS_TYPES}
+    return [
+        rrset
+        for rrset in own_rrsets(state, zone, name)
+        if rrset.type in (type_, *rivals.get(type_, ()))
+        and not _why_not_writable(state, request, zone, name, rrset.type)
+    ]
 
 
-def _report(apex: Name, problems: list[str]) -> None:
-    """Log what was left out of a zone, and show it in the status. ``apex`` is the root for invalid names."""
-    first = one_line(problems[0], _PROBLEM_CHARACTERS_MAX)
-    logger.warning("external_dns.ignored", count=len(problems), first=first)
-    if apex != ROOT:
-        more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
-        text = f"ignored a part of a request from external-dns: {first}{more}"
-        # A note, because a mistake in one client's Ingress must not make the cluster degraded.
-        faults.begin(
-            Fault("external_dns_ignored", "note", text, format_name(apex)), format_name(apex), for_s=_PROBLEM_S
-        )
+def _report(problems: dict[Name, list[str]]) -> None:
+    """Log what was left out of each zone, and show it in the status. Names without a zone are under the root."""
+    for apex, texts in problems.items():
+        first = one_line(texts[0], _PROBLEM_CHARACTERS_MAX)
+        logger.warning("external_dns.ignored", count=len(texts), first=first)
+        if apex != ROOT:
+            more = f" (and {len(texts) - 1} more)" if len(texts) > 1 else ""
+            text = f"ignored a part of a request from external-dns: {first}{more}"
+            subject = format_name(apex)
+            # A note, because a mistake in one client's Ingress must not make the cluster degraded.
+            faults.begin(Fault("external_dns_ignored", "note", text, subject), subject, for_s=_PROBLEM_S)
 
 
 @_route("POST", "/records", accepts_zone_scopes=True)
 def change_rrsets(context: ApiContext, request: Request) -> Proposal | Response:
     """Apply either all changes or none of them.
 
-    Names outside the writable zones are ignored, because external-dns may put the ownership records
-    of a zone's apex there.
+    Those that the client may not make are left out. external-dns adds its ownership records after ``adjust_rrsets``,
+    and their names may be outside the zone or the token's scope.
     """
     state = context.state()
     body = read_model(WebhookChanges, request)
     changes: dict[Name, list[_Change]] = defaultdict(list)
+    problems: dict[Name, list[str]] = defaultdict(list)
     # ``update_old`` is not needed: ``update_new`` replaces the whole RRset.
     for change, given in ((RemoveRdatas, body.delete), (PutRRset, body.update_new), (AddRdatas, body.create)):
         for webhook_rrset in until_cancelled(given or ()):
-            zone = closest_zone(state, read_name(webhook_rrset.name))
-            if zone is not None and not is_read_only(state, zone):
-                # Only a client that skips ``adjust_rrsets`` sends one.
-                _require_no_set_identifier(webhook_rrset)
+            try:
+                zone = _require_writable(state, request, webhook_rrset)
+            except Problem as problem:
+                apex, text = _describe_omission(state, webhook_rrset, problem.detail)
+                problems[apex].append(text)
+            else:
                 changes[zone.name].append(change(_read_rrset(state, zone, webhook_rrset)))
     steps = tuple(
-        ChangeZone(zone, _without_alias_conflicts(state.zones[zone], zone_changes))
+        ChangeZone(zone, _without_alias_conflicts(state.zones[zone], zone_changes, problems))
         for zone, zone_changes in changes.items()
     )
+    _report(problems)
     steps = tuple(step for step in steps if step.changes)
     return Proposal(BatchCommand(steps), no_content, _refuse) if steps else Response(status_code=204)
 
 
-def _without_alias_conflicts(zone: Zone, changes: list[_Change]) -> tuple[_Change, ...]:
-    """Leave out the addresses and CNAMEs at the name of an ALIAS that stays.
+def _describe_omission(state: State, given: WebhookRRset, reason: str) -> tuple[Name, str]:
+    """Return the zone that a change concerns, or the root, and a text that says why the change is left out."""
+    text = f"{given.name[:255]}: {reason}"
+    owned = (given.labels or {}).get("ownedRecord")
+    if owned:
+        text = (
+            f"external-dns will never change or delete {owned[:255]}, because it cannot write the ownership record"
+            f" {text}; use --txt-prefix='%{{record_type}}-owner.'"
+        )
+    try:
+        zone = closest_zone(state, read_name(owned or given.name))
+    except Problem:
+        zone = None
+    return zone.name if zone else ROOT, text
+
+
+def _without_alias_conflicts(
+    zone: Zone, changes: list[_Change], problems: dict[Name, list[str]]
+) -> tuple[_Change, ...]:
+    """Leave out the addresses and CNAMEs at the name of an ALIAS that stays, and add them to ``problems``.
 
     By default external-dns does not manage ALIAS records, and assumes that their names are unused.
     ``adjust_rrsets`` cannot know whether it will delete one.
@@ -241,15 +260,12 @@ def _without_alias_conflicts(zone: Zone, changes: list[_Change]) -> tuple[_Chang
         if isinstance(change, RemoveRdatas) and change.rrset.type == ALIAS
     }
     allowed = []
-    problems = []
     for change in changes:
         name = change.rrset.name
         if change.rrset.type in (A, AAAA, CNAME) and name in zone.aliases and name not in deleted:
-            problems.append(f"{format_name(name)}: it has an ALIAS")
+            problems[zone.name].append(f"{format_name(name)}: it has an ALIAS")
         else:
             allowed.append(change)
-    if problems:
-        _report(zone.name, problems)
     return tuple(allowed)
 
 
@@ -259,11 +275,22 @@ def _refuse(refused: Refused, _state: State) -> Problem:
     return Problem("not_ready", refused.detail, refused.hint)
 
 
+def _require_writable(state: State, request: Request, given: WebhookRRset) -> Zone:
+    """Return the zone in which the client may change an RRset. Raises ``Problem``."""
+    name = read_name(given.name)
+    zone = closest_zone(state, name)
+    if zone is None:
+        raise Problem("not_found", "it is in none of the zones")
+    if reason := _why_not_writable(state, request, zone, name, read_type(given.type)):
+        raise Problem("forbidden", reason)
+    return zone
+
+
 def _why_not_writable(state: State, request: Request, zone: Zone, name: Name, type_: int) -> str | None:
     """Return why the client may not change an RRset of this zone, or None if it may."""
     if type_ not in _TYPES:
         return "the webhook does not support its record type"
-    if name in state.services and type_ in (A, AAAA, CNAME, ALIAS):
+    if name in state.services and type_ in _ADDRESS_TYPES:
         return "it is a service, whose addresses follow their health checks"
     if is_read_only(state, zone):
         return "its zone is read-only"
@@ -274,13 +301,23 @@ def _why_not_writable(state: State, request: Request, zone: Zone, name: Name, ty
 
 def _read_rrset(state: State, zone: Zone, given: WebhookRRset) -> RRset:
     """Parse an RRset, and keep the stored attributes that external-dns does not know. Raises ``Problem``."""
+    # Route 53 has several sets of a name, for weights and failover. Without its identifier, the set of a standby
+    # or one with weight 0 would get all visitors.
+    if given.set_identifier:
+        raise Problem(
+            "invalid",
+            "setIdentifier is not supported; "
+            "give each set its own name, and make these names the endpoints of a service",
+        )
+    if len(given.targets or ()) > RDATAS_MAX:
+        raise Problem("invalid", f"a record can have at most {RDATAS_MAX} targets")
     name = read_name(given.name)
     type_ = read_type(given.type)
     rdatas = read_rdatas(type_, given.targets or (), ROOT, "/targets")
     if not rdatas or not 0 <= given.ttl <= TTL_MAX:
         raise Problem("invalid", f"a record needs a target and a TTL of at most {TTL_MAX}")
     if type_ == CNAME:  # external-dns deletes its addresses when it adds a CNAME
-        has_others = any(other.type not in (A, AAAA, CNAME, ALIAS) for other in own_rrsets(state, zone, name))
+        has_others = any(other.type not in _ADDRESS_TYPES for other in own_rrsets(state, zone, name))
         if has_others or len(set(rdatas)) > 1:
             raise Problem("invalid", "a CNAME must be the only record of its name")
     if type_ == ALIAS and len(set(rdatas)) > 1:

@@ -6,7 +6,6 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
 
 import dns.message
 import dns.query
@@ -15,6 +14,7 @@ import requests
 
 from scripts.bench.support import failover_systems as systems
 from tests.support.documents import ROOT, titled
+from tests.support.external_dns import ExternalDns, endpoint
 from tests.support.nodes import ask
 from tests.support.ports import free_port
 from tests.support.servers import WebServer
@@ -219,14 +219,15 @@ def test_move_a_server(guide: Guide) -> None:
     assert "safe to switch off" in guide.run(wait)
 
 
-class ExternalDns:
-    """Sends the requests of one external-dns with its TXT registry, for the settings of the page."""
+class KubernetesCluster:
+    """An Ingress and its external-dns, with the settings of the page."""
 
     def __init__(self, guide: Guide, site: str) -> None:
         self._guide = guide
         self._auth = ("any", guide.run(f"cat {site}-token").strip())
         settings = guide.block("external-dns").replace("fra", site)
-        self._options = dict(re.findall(r"--([\w-]+)=(.*)", settings))
+        options = dict(re.findall(r"--([\w-]+)=(.*)", settings))
+        self._external_dns = ExternalDns(self.call, options["txt-owner-id"], options["txt-prefix"])
         (self.name,) = re.findall(r"/hostname: (.*)", guide.block("ingress").replace("fra", site))
 
     def call(self, method: str, path: str, body: object = None) -> requests.Response:
@@ -235,36 +236,21 @@ class ExternalDns:
 
     def synchronize(self, *hosts: int) -> bool:
         """Give the Ingress these addresses; return whether there was something to change."""
-        present = {row["dnsName"]: row for row in self.call("GET", "/records").json()}
-        targets = [self._guide.servers[host].address for host in hosts]
-        source = {"dnsName": self.name, "recordType": "A", "targets": targets}
-        (desired,) = self.call("POST", "/adjustendpoints", [source]).json()
-        owner = {
-            "dnsName": self._options["txt-prefix"].replace("%{record_type}", "a") + self.name,
-            "recordType": "TXT",
-            "targets": [f'"heritage=external-dns,external-dns/owner={self._options["txt-owner-id"]}"'],
-        }
-        changes: dict[str, list[Any]] = {"create": [desired, owner]}
-        if self.name in present:
-            assert owner["targets"] == present[owner["dnsName"]]["targets"]
-            if desired["targets"] == present[self.name]["targets"]:
-                return False
-            changes = {"updateOld": [present[self.name], owner], "updateNew": [desired, owner]}
-        assert self.call("POST", "/records", changes).status_code == 204
-        return True
+        addresses = [self._guide.servers[host].address for host in hosts]
+        return self._external_dns.synchronize(endpoint(self.name, "A", *addresses))
 
 
 @pytest.mark.safety
 @pytest.mark.parametrize("guide", [("kubernetes", 3)], indirect=True)
 def test_kubernetes_clusters_under_one_name(guide: Guide) -> None:
     guide.run("\n".join(re.findall(r"qdns token create .*", guide.page.read_text())))
-    fra = ExternalDns(guide, "fra")
-    nyc = ExternalDns(guide, "nyc")
+    fra = KubernetesCluster(guide, "fra")
+    nyc = KubernetesCluster(guide, "nyc")
     assert fra.synchronize(7) is True
     assert nyc.synchronize(8) is True
     assert fra.synchronize(7) is False
-    foreign = {"dnsName": nyc.name, "recordType": "A", "targets": ["127.0.0.1"]}
-    assert fra.call("POST", "/records", {"create": [foreign]}).status_code == 403
+    fra.call("POST", "/records", {"create": [endpoint(nyc.name, "A", "127.0.0.1")]})
+    assert nyc.synchronize(8) is False, "the other cluster has added no address"
     guide.run("qdns service create www.example.com in.fra.example.com in.nyc.example.com --check 'https://{}/'")
     guide.wait_until_up("www.example.com")
     assert guide.hosts("www.example.com") == {7, 8}

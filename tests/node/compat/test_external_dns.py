@@ -11,14 +11,28 @@ from node.state.model.command import PutZone
 from node.state.model.secondary_types import SecondaryZone
 from node.util.faults import faults
 from node.zone.name import from_text
+from node.zone.rrset import RDATAS_MAX
 from tests.support.api.fake_cluster import Api, FakeCluster
+from tests.support.external_dns import ExternalDns, endpoint
 from tests.support.state import machine as states
 
 RECORDS = "/external-dns/records"
 
 
-def rrset(name: str, type_: str, *targets: str) -> dict[str, Any]:
-    return {"dnsName": name, "recordType": type_, "targets": [*targets]}
+def start_external_dns(api: Api, scope: str = "zone=example.org", **settings: str) -> ExternalDns:
+    token = Token("k8s", hashlib.sha256(b"secret").hexdigest(), (f"records:write {scope}",))
+    limited = Api(api.cluster, tokens=(token,))
+
+    def send(method: str, path: str, body: object) -> Any:
+        return limited.call(method, f"/external-dns{path}", json=body, auth=("any", "secret"))
+
+    return ExternalDns(send, **settings)
+
+
+def targets(api: Api, name: str) -> list[str]:
+    """Return the addresses and the CNAME of a name."""
+    rows = [row for row in api.get(RECORDS).json() if row["recordType"] in ("A", "AAAA", "CNAME")]
+    return sorted(target for row in rows if row["dnsName"] == name for target in row["targets"])
 
 
 def adjust(api: Api, *desired: dict[str, Any], **options: Any) -> list[dict[str, Any]]:
@@ -52,7 +66,7 @@ def test_records_are_listed_as_adjusted(api: Api, type_: str, given: str, listed
     """Otherwise it would write them again every minute."""
     before = api.get(RECORDS).json()
     (desired,) = adjust(
-        api, rrset("*.App.example.org", type_, given) | {"providerSpecific": [{"name": "alias"}]}
+        api, endpoint("*.App.example.org", type_, given) | {"providerSpecific": [{"name": "alias"}]}
     )
     assert desired["targets"] == [listed]
     assert change(api, create=[desired]) == 204
@@ -62,16 +76,16 @@ def test_records_are_listed_as_adjusted(api: Api, type_: str, given: str, listed
 
 
 def test_wrong_records_neither_block_nor_delete_others(api: Api) -> None:
-    present = adjust(api, rrset("app.example.org", "A", "192.0.2.1"))
-    assert change(api, create=[*present, rrset("a-example.org", "TXT", "owner")]) == 204
+    present = adjust(api, endpoint("app.example.org", "A", "192.0.2.1"))
+    assert change(api, create=[*present, endpoint("a-example.org", "TXT", "owner")]) == 204
     assert (
         adjust(
             api,
-            rrset("app.example.org", "A", "192.0.2.300"),
-            rrset("example.org", "CNAME", "lb.example.net"),
-            rrset("www.example.org", "A", "192.0.2.1"),
-            rrset("example.net", "A", "192.0.2.1"),
-            rrset("a..example.org", "A", "192.0.2.1"),
+            endpoint("app.example.org", "A", "192.0.2.300"),
+            endpoint("example.org", "CNAME", "lb.example.net"),
+            endpoint("www.example.org", "A", "192.0.2.1"),
+            endpoint("example.net", "A", "192.0.2.1"),
+            endpoint("a..example.org", "A", "192.0.2.1"),
         )
         == present
     )
@@ -83,45 +97,45 @@ def notes() -> list[str]:
 
 def test_set_identifier_is_refused_and_blocks_no_others(api: Api) -> None:
     """Without its identifier, the standby would replace the primary."""
-    present = adjust(api, rrset("app.example.org", "A", "192.0.2.1"))
+    present = adjust(api, endpoint("app.example.org", "A", "192.0.2.1"))
     assert change(api, create=present) == 204
-    other = adjust(api, rrset("other.example.org", "A", "192.0.2.3"))
+    other = adjust(api, endpoint("other.example.org", "A", "192.0.2.3"))
     assert notes() == []
-    standby = rrset("app.example.org", "A", "192.0.2.2") | {"setIdentifier": "standby"}
-    new = rrset("new.example.org", "A", "192.0.2.2") | {"setIdentifier": "blue"}
+    standby = endpoint("app.example.org", "A", "192.0.2.2") | {"setIdentifier": "standby"}
+    new = endpoint("new.example.org", "A", "192.0.2.2") | {"setIdentifier": "blue"}
     assert adjust(api, standby, new, *other) == [*present, *other]
     (note,) = notes()
     assert "app.example.org: setIdentifier is not supported" in note
     assert note.endswith("endpoints of a service (and 1 more)")
-    assert change(api, create=[new]) == 422
+    assert change(api, create=[new]) == 503
 
 
 @pytest.mark.parametrize(
     ("desired", "is_kept", "reason"),
     [
         (
-            rrset("app.example.org", "A", "192.0.2.1") | {"providerSpecific": [{"name": "webhook/weight"}]},
+            endpoint("app.example.org", "A", "192.0.2.1") | {"providerSpecific": [{"name": "webhook/weight"}]},
             True,
             "without the unsupported properties webhook/weight",
         ),
-        (rrset("www.example.org", "A", "192.0.2.1"), False, "it is a service"),
-        (rrset("app.example.org", "CAA", '0 issue "ca.example"'), False, "its record type"),
+        (endpoint("www.example.org", "A", "192.0.2.1"), False, "it is a service"),
+        (endpoint("app.example.org", "CAA", '0 issue "ca.example"'), False, "its record type"),
     ],
 )
 def test_status_shows_what_is_left_out(api: Api, desired: dict[str, Any], is_kept: bool, reason: str) -> None:
-    assert len(adjust(api, desired, rrset("other-provider.test", "A", "192.0.2.1"))) == int(is_kept)
+    assert len(adjust(api, desired, endpoint("other-provider.test", "A", "192.0.2.1"))) == int(is_kept)
     (note,) = notes()
     assert reason in note
     assert "more)" not in note
 
 
 def test_changes_apply_together(api: Api) -> None:
-    old, new = (rrset("app.example.org", "A", each) for each in ("192.0.2.1", "192.0.2.2"))
-    alias = rrset("app.example.org", "CNAME", "lb.example.net")
+    old, new = (endpoint("app.example.org", "A", each) for each in ("192.0.2.1", "192.0.2.2"))
+    alias = endpoint("app.example.org", "CNAME", "lb.example.net")
     assert change(api, create=[old]) == 204
     assert change(api, updateOld=[old], updateNew=[new]) == 204
     before = api.get(RECORDS).json()
-    assert change(api, create=[rrset("b.example.org", "A", "192.0.2.3"), alias]) == 503
+    assert change(api, create=[endpoint("b.example.org", "A", "192.0.2.3"), alias]) == 503
     assert api.get(RECORDS).json() == before
     assert change(api, create=[alias], delete=[new]) == 204
 
@@ -132,12 +146,14 @@ def test_token_limits_what_it_sees_and_changes(cluster: FakeCluster) -> None:
     )
     api = Api(cluster, tokens=(token,))
     auth = ("any", "secret")
-    other = rrset("app.example.org", "A", "192.0.2.1")
+    other = endpoint("app.example.org", "A", "192.0.2.1")
     assert api.get(RECORDS).status_code == 401
     assert [] == api.get(RECORDS, auth=auth).json() == adjust(api, other, auth=auth)
     assert "the token may not change it" in notes()[0]
-    assert api.call("POST", RECORDS, json={"create": [other]}, auth=auth).status_code == 403
-    assert len(adjust(api, rrset("own.example.org", "A", "192.0.2.1"), auth=auth)) == 1
+    before = cluster.state.zones
+    assert api.call("POST", RECORDS, json={"create": [other]}, auth=auth).status_code == 204
+    assert cluster.state.zones == before
+    assert len(adjust(api, endpoint("own.example.org", "A", "192.0.2.1"), auth=auth)) == 1
 
 
 def test_read_only_zones_block_no_others(api: Api, cluster: FakeCluster) -> None:
@@ -147,6 +163,81 @@ def test_read_only_zones_block_no_others(api: Api, cluster: FakeCluster) -> None
     )
     cluster.do(PutZone(signature.name, states.SETTINGS, (signature,)))
     cluster.do(SECONDARY_ZONE.put(SecondaryZone(from_text("org"), ("127.0.0.1:1",))))
-    apex = rrset("example.org", "A", "192.0.2.1")
-    assert adjust(api, rrset("app.signed.test", "A", "192.0.2.1")) == []
-    assert change(api, create=[apex, rrset("a-example.org", "TXT", "owner")]) == 204
+    apex = endpoint("example.org", "A", "192.0.2.1")
+    assert adjust(api, endpoint("app.signed.test", "A", "192.0.2.1")) == []
+    assert change(api, create=[apex, endpoint("a-example.org", "TXT", "owner")]) == 204
+
+
+APP = "app.example.org"
+PREFIX = "%{record_type}-owner."
+MANY_ADDRESSES = [f"10.0.{number // 256}.{number % 256}" for number in range(RDATAS_MAX + 1)]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "scope"),
+    [
+        (endpoint("example.org", "AAAA", "2001:db8::1"), endpoint("example.org", "CNAME", "lb.test"), ""),
+        (endpoint(APP, "A", "192.0.2.1"), endpoint(APP, "CNAME", "a.test", "b.test"), ""),
+        (endpoint(APP, "A", "192.0.2.1"), endpoint(APP, "CNAME", "lb.test"), "type=A,TXT"),
+        (endpoint(APP, "A", "192.0.2.1"), endpoint(APP, "ALIAS", "192.0.2.2"), ""),
+        (endpoint(APP, "A", "192.0.2.1"), endpoint(APP, "A", *MANY_ADDRESSES), ""),
+        (endpoint(APP, "CNAME", "lb.test"), endpoint(APP, "A", "192.0.2.300"), ""),
+    ],
+)
+def test_name_keeps_its_answer_if_the_successor_is_left_out(
+    api: Api, old: dict[str, Any], new: dict[str, Any], scope: str
+) -> None:
+    external_dns = start_external_dns(api, f"zone=example.org {scope}".strip(), txt_prefix=PREFIX)
+    external_dns.synchronize(old)
+    assert not external_dns.synchronize(new)
+    assert targets(api, old["dnsName"]) == old["targets"]
+    assert len(notes()) == 1
+
+    external_dns.synchronize()
+    assert targets(api, old["dnsName"]) == []
+
+
+def test_addresses_stay_if_other_records_keep_a_cname_out(api: Api) -> None:
+    external_dns = start_external_dns(api)
+    external_dns.synchronize(endpoint(APP, "A", "192.0.2.1"), endpoint(APP, "AAAA", "2001:db8::1"))
+    assert change(api, create=[endpoint(APP, "MX", "10 mx.test")]) == 204
+    external_dns.synchronize(endpoint(APP, "CNAME", "lb.test"))
+    assert targets(api, APP) == ["192.0.2.1", "2001:db8::1"]
+
+
+def test_wrong_ingress_does_not_hold_back_a_correct_one_of_its_name(api: Api) -> None:
+    external_dns = start_external_dns(api)
+    external_dns.synchronize(endpoint(APP, "A", "192.0.2.1"))
+    external_dns.synchronize(endpoint(APP, "A", "192.0.2.2"), endpoint(APP, "CNAME", "a.test", "b.test"))
+    assert targets(api, APP) == ["192.0.2.2"]
+
+
+@pytest.mark.parametrize(
+    ("name", "scope"),
+    [
+        pytest.param("fra.example.org", "name=**.fra.example.org", id="outside the scope"),
+        pytest.param("example.org", "type=A,TXT", id="outside the zone"),
+        pytest.param(f"{'a' * 59}.{'b' * 59}.{'c' * 59}.{'d' * 61}.example.org", "type=A,TXT", id="too long"),
+    ],
+)
+def test_ownership_record_that_cannot_be_written_blocks_no_others(api: Api, name: str, scope: str) -> None:
+    external_dns = start_external_dns(api, f"zone=example.org {scope}")
+    external_dns.synchronize(
+        endpoint(name, "A", "192.0.2.1"), endpoint("app.fra.example.org", "A", "192.0.2.2")
+    )
+    assert targets(api, name) == ["192.0.2.1"]
+    assert targets(api, "app.fra.example.org") == ["192.0.2.2"]
+    assert f"a-{name}" not in api.get(RECORDS).text
+    (note,) = notes()
+    assert f"will never change or delete {name}" in note
+
+
+@pytest.mark.parametrize("body", [{"Create": []}, {"create": [endpoint(APP, "A", "192.0.2.300")]}])
+def test_refused_request_does_not_end_external_dns(api: Api, body: dict[str, Any]) -> None:
+    assert api.call("POST", RECORDS, json=body).status_code == 503
+
+
+def test_token_without_the_scope_ends_external_dns(cluster: FakeCluster) -> None:
+    """Its pod then fails visibly."""
+    api = Api(cluster, tokens=(Token("k8s", hashlib.sha256(b"secret").hexdigest(), ("read",)),))
+    assert api.get(RECORDS, auth=("any", "secret")).status_code == 403

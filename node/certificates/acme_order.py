@@ -1,7 +1,8 @@
-"""One order of a certificate from an ACME CA (RFC 8555). Import it only for an order: the library is large."""
+"""The requests to an ACME CA (RFC 8555). Import it only for an order: the library is large."""
 
 import contextlib
 import datetime as dt
+import math
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -9,6 +10,7 @@ from typing import Any
 
 import requests
 from acme import challenges, client, crypto_util, errors, messages
+from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 from josepy.jwa import ES256
 from josepy.jwk import JWK
@@ -26,28 +28,49 @@ _LIMITS = Limits(deadline_s=30.0, body_bytes=256 * 1024)
 _ISSUE_TIME_MAX = dt.timedelta(minutes=3)
 _REQUESTS_MAX = 500
 """Limit for one order. With ``Retry-After: 0``, the library polls without a pause."""
+_REPEAT_PAUSES_S = (1, 2, 4, 8, 15, 30)
+_REPEAT_PAUSE_S_MAX = 60
+"""If the CA asks for a longer pause, the order fails, and the next one waits for that long."""
 
 
 class _Network(client.ClientNetwork):
     """Sends the library's requests with ``fetch``. Its own session limits neither their time nor their size."""
 
-    def __init__(self, key: JWK, ca: Path | None, timeout_s: float) -> None:
+    def __init__(self, key: JWK | None, ca: Path | None, timeout_s: float) -> None:
         super().__init__(key, alg=ES256)
         self._tls = trusting_context(ca)
         self._ends_s = time.monotonic() + timeout_s
         self._request_count = 0
         self.retry_after_s = 0.0
         """The pause that the last response asked for (RFC 8555 section 6.6). The library's errors lack it."""
+        self._is_failure_temporary = False
+
+    def post(self, url: str, body: Any, **options: Any) -> requests.Response:
+        """Send a signed request, and repeat it after a temporary failure. A new order would count against limits."""
+        # The CA may have placed an order whose response was lost. All other requests have their effect only once.
+        for pause_s in () if isinstance(body, messages.NewOrder) else _REPEAT_PAUSES_S:
+            try:
+                return super().post(url, body, **options)
+            except (HttpError, errors.Error) as error:
+                is_bad_nonce = isinstance(error, messages.Error) and error.code == "badNonce"
+                if not (self._is_failure_temporary or is_bad_nonce) or self.retry_after_s > _REPEAT_PAUSE_S_MAX:
+                    raise
+            time.sleep(max(pause_s, self.retry_after_s))
+        return super().post(url, body, **options)
 
     def _send_request(self, method: str, url: str, *_arguments: Any, **options: Any) -> requests.Response:
         self._request_count += 1
+        self.retry_after_s = 0.0
+        self._is_failure_temporary = False
         if time.monotonic() > self._ends_s or self._request_count > _REQUESTS_MAX:
             raise errors.TimeoutError
         if not url.lower().startswith("https://"):  # RFC 8555 section 6.1
             raise AcmeError("the CA refers to a URL without HTTPS")
         headers = options.get("headers")
         body = options.get("data")
+        self._is_failure_temporary = True  # if no response arrives
         response = fetch(method, url, _LIMITS, headers=headers, body=body, tls=self._tls)
+        self._is_failure_temporary = response.status_code == 429 or response.status_code >= 500
         response.encoding = "utf-8"
         with contextlib.suppress(InvalidHeader):
             self.retry_after_s = _read_retry_after(response.headers.get("Retry-After", "0"))
@@ -74,10 +97,8 @@ class AcmeOrder:
         self._challenges: list[messages.ChallengeBody] = []
         self.records: list[tuple[str, str]] = []
         """The names that the CA has yet to validate, each with the text of its TXT record."""
-        with self._explaining_errors():
-            self._client = client.ClientV2(
-                client.ClientV2.get_directory(directory, self._network), self._network
-            )
+        with _explaining_errors(self._network):
+            self._client = _connect(directory, self._network)
             self._log_in()
             self._order = self._client.new_order(crypto_util.make_csr(self._key, list(names)))
             if len(self._order.authorizations) > len(names):  # each one costs two log entries
@@ -88,7 +109,7 @@ class AcmeOrder:
 
     def finish(self) -> bytes:
         """Let the CA validate the ``records``. Return the certificate chain and its new key, in PEM."""
-        with self._explaining_errors():
+        with _explaining_errors(self._network):
             for challenge in self._challenges:
                 if challenge.status == messages.STATUS_PENDING:  # a CA may continue an interrupted order
                     self._client.answer_challenge(challenge, challenge.response(self._account_key))
@@ -119,14 +140,30 @@ class AcmeOrder:
                 return
         raise AcmeError(f"the CA offers no DNS-01 challenge for {name}")
 
-    @contextlib.contextmanager
-    def _explaining_errors(self) -> Iterator[None]:
-        try:
-            yield
-        except (AcmeError, OSError, MemoryError):
-            raise
-        except Exception as error:  # the library does not check responses, so it can raise anything
-            raise AcmeError(_explain(error), self._network.retry_after_s) from None
+
+def ask_renewal_time(directory: str, ca: Path | None, certificate: x509.Certificate) -> tuple[float, float]:
+    """Return the time at which the CA advises a renewal, and the seconds until it wants to be asked again.
+
+    The time is infinite if the CA gives no advice (RFC 9773). This blocks, and raises ``AcmeError`` or ``OSError``.
+    """
+    network = _Network(None, ca, 2 * _LIMITS.deadline_s)
+    with _explaining_errors(network):
+        advised, ask_again = _connect(directory, network).renewal_time(certificate.public_bytes(Encoding.PEM))
+        return advised.timestamp() if advised else math.inf, ask_again.timestamp() - time.time()
+
+
+def _connect(directory: str, network: _Network) -> client.ClientV2:
+    return client.ClientV2(client.ClientV2.get_directory(directory, network), network)
+
+
+@contextlib.contextmanager
+def _explaining_errors(network: _Network) -> Iterator[None]:
+    try:
+        yield
+    except (AcmeError, OSError, MemoryError):
+        raise
+    except Exception as error:  # the library does not check responses, so it can raise anything
+        raise AcmeError(_explain(error), network.retry_after_s) from None
 
 
 def _explain(error: Exception) -> str:
@@ -146,6 +183,8 @@ def _explain(error: Exception) -> str:
             )
         case errors.IssuanceError():
             return _explain(error.error)
+        case errors.ARIError() if isinstance(error.__cause__, Exception):
+            return _explain(error.__cause__)
         case messages.Error():
             return f"the CA refuses: {error.detail or error}"
         case _:

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import msgspec
+from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from node.certificates.api import ApiCertificate
@@ -40,6 +41,7 @@ class AcmeCertificate:
     """A certificate that is ready for handshakes. Times are seconds since 1970."""
 
     served: ApiCertificate
+    leaf: x509.Certificate
     renew_at_s: float
     ends_at_s: float
 
@@ -74,7 +76,7 @@ class AcmeStore:
         ends_s = leaf.not_valid_after_utc.timestamp()
         renew_at_s = begins_s + (ends_s - begins_s) * 2 / 3 if content.startswith(self._heading) else 0.0
         return AcmeCertificate(
-            ApiCertificate(CertificateFiles(path, path), "the dashboard"), renew_at_s, ends_s
+            ApiCertificate(CertificateFiles(path, path), "the dashboard"), leaf, renew_at_s, ends_s
         )
 
     def save_certificate(self, chain_and_key: bytes, now_s: float) -> None:

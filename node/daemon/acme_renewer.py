@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import datetime as dt
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
@@ -45,6 +46,9 @@ That allows five orders in the first hour, which is Let's Encrypt's limit for fa
 _PAUSE_S_MAX = 6 * 3600
 """Longest pause between orders, in seconds."""
 _RETRY_AFTER_S_MAX = 7 * 86_400
+_ASK_PAUSE_S_MIN = 3600
+_ASK_PAUSE_S_MAX = 86_400
+"""Limits of the pause that the CA sets between two requests for renewal information, in seconds."""
 _PROPOSAL_S = 30.0
 """Timeout of a write in seconds. It outlasts an election, which would otherwise make the order fail."""
 _PERIOD_S = 5.0
@@ -60,12 +64,12 @@ class AcmeRenewer:
         data_dir: Path,
         own: ApiCertificate,
         cluster: Cluster,
-        confirm: Callable[[set[Name]], Awaitable[ServerProgress]],
+        confirm: Callable[[dict[Name, list[RRset]]], Awaitable[ServerProgress]],
     ) -> None:
         """Set up the renewal of the certificate for the names in ``table``.
 
         ``own`` is the certificate that is configured in ``[api] tls``. ``confirm`` asks all servers whether
-        they have the changes of the given zones.
+        they have the given records of each zone.
         """
         self._table = table
         self._names = sorted({name.lower().removesuffix(".") for name in table.names})
@@ -74,6 +78,8 @@ class AcmeRenewer:
         self._cluster = cluster
         self._confirm = confirm
         self._certificate: AcmeCertificate | None = None
+        self._ask_at_s = 0.0
+        """When to ask for renewal information. A renewal keeps it, so that a CA cannot cause a flood of orders."""
 
     async def run(self) -> None:
         """Serve the stored certificate and renew it, until cancelled."""
@@ -86,6 +92,8 @@ class AcmeRenewer:
     async def check(self) -> None:
         """Order a certificate if one is due and the backoff permits it. A failure becomes a fault."""
         report_hidden_names(self._own, self._names)
+        if self._certificate is not None and not self._is_due() and self._now_s() >= self._ask_at_s:
+            await self._follow_renewal_information(self._certificate)
         try:
             if self._is_due():
                 await self._renew()
@@ -99,6 +107,26 @@ class AcmeRenewer:
 
     def _is_due(self) -> bool:
         return self._certificate is None or self._now_s() >= self._certificate.renew_at_s
+
+    async def _follow_renewal_information(self, certificate: AcmeCertificate) -> None:
+        """Bring the renewal forward if the CA advises that (RFC 9773), as it does before it revokes a certificate."""
+        from node.certificates.acme_order import ask_renewal_time  # noqa: PLC0415 - the library is large
+
+        table = self._table
+        try:
+            advised_s, pause_s = await self._in_thread(
+                partial(ask_renewal_time, table.directory, table.ca, certificate.leaf)
+            )
+        except (AcmeError, OSError) as error:
+            pause_s = _PAUSE_S_MAX
+            text = (
+                f"cannot ask the CA whether the public certificate needs an early renewal: {_cause_text(error)}"
+            )
+            faults.begin(Fault("acme_advice_missing", "note", text))
+        else:
+            self._certificate = replace(certificate, renew_at_s=min(certificate.renew_at_s, advised_s))
+            faults.end("acme_advice_missing")
+        self._ask_at_s = self._now_s() + min(max(pause_s, _ASK_PAUSE_S_MIN), _ASK_PAUSE_S_MAX)
 
     async def _renew(self) -> None:
         backoff = await self._in_thread(self._store.load_backoff)
@@ -124,8 +152,7 @@ class AcmeRenewer:
         except (AcmeError, OSError) as error:
             if isinstance(error, AcmeError):
                 pause_s = max(pause_s, min(error.retry_after_s, _RETRY_AFTER_S_MAX))
-            cause = " ".join(str(error)[:_CAUSE_LENGTH_MAX].split()) or "the order timed out"
-            backoff = AcmeBackoff(number, self._now_s() + pause_s, "".join(filter(str.isprintable, cause)))
+            backoff = AcmeBackoff(number, self._now_s() + pause_s, _cause_text(error) or "the order timed out")
             logger.warning("acme.failed", detail=backoff.cause)
         else:
             backoff = AcmeBackoff()
@@ -170,14 +197,15 @@ class AcmeRenewer:
 
     async def _publish(self, records: list[tuple[Name, RRset]]) -> None:
         """Add each record beside those of other nodes, and wait for the servers."""
+        by_zone: dict[Name, list[RRset]] = {}
         for zone, rrset in records:
+            by_zone.setdefault(zone, []).append(rrset)
             lease = LeaseRequest(LeaseKey(zone, rrset.name, TXT, rrset.rdatas[0]), ORDER_S_MAX)
             if failure := await self._propose(ChangeZone(zone, (AddRdatas(rrset),), leases=(lease,))):
                 raise AcmeError(f"cannot add the TXT record of the challenge: {failure}")
-        zones = {zone for zone, _ in records}
         loop = asyncio.get_running_loop()
         ends_s = loop.time() + CONFIRM_S_MAX
-        while zones and (progress := await self._confirm(zones)).unconfirmed:
+        while by_zone and (progress := await self._confirm(by_zone)).unconfirmed:
             if loop.time() < ends_s:
                 await next_period(_PERIOD_S)
             elif progress.outdated:
@@ -218,6 +246,11 @@ class AcmeRenewer:
             has_expired = self._now_s() > ends_at_s
             text += f"; the present certificate {'expired' if has_expired else 'expires'} at {_time_text(ends_at_s)}"
         faults.begin(Fault("acme_failed", "critical" if has_expired else "warning", text))
+
+
+def _cause_text(error: Exception) -> str:
+    """Return a message, which the CA may have written, as one short line."""
+    return "".join(filter(str.isprintable, " ".join(str(error)[:_CAUSE_LENGTH_MAX].split())))
 
 
 def _time_text(at_s: float) -> str:

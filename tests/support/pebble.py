@@ -1,4 +1,7 @@
-"""Pebble, an ACME server for tests."""
+"""Pebble, the ACME server that Let's Encrypt publishes for tests (github.com/letsencrypt/pebble).
+
+It enforces RFC 8555, but has no rate limits; ``acme_server.py`` has those.
+"""
 
 import json
 import os

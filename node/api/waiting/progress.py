@@ -19,3 +19,8 @@ class ServerProgress:
         """Add a server that may still catch up."""
         self.unconfirmed.setdefault(name, reason)
         self.can_improve = True
+
+    def include(self, prefix: str, other: "ServerProgress") -> None:
+        """Add the unconfirmed servers of another kind, with ``prefix`` before their names."""
+        self.unconfirmed |= {prefix + name: reason for name, reason in other.unconfirmed.items()}
+        self.outdated |= {prefix + name for name in other.outdated}

@@ -343,11 +343,11 @@ def test_only_servers_that_answer_are_outdated(
     api.put(PATH, json=BODY)
     cut_off(cluster, answers, server.address)
     servers = {"ns3", f"secondary {server.address}"}
-    assert asyncio.run(all_servers.wait_for_zones(api.context, {ZONE})).outdated == servers
+    assert asyncio.run(all_servers.wait_for_records(api.context, {ZONE: []})).outdated == servers
     server.is_silent = True
     for module in (nodes, secondary_monitor):
         monkeypatch.setattr(module, "ANSWER_S", 0.02)
-    progress = asyncio.run(all_servers.wait_for_zones(api.context, {ZONE}))
+    progress = asyncio.run(all_servers.wait_for_records(api.context, {ZONE: []}))
     assert set(progress.unconfirmed) == servers
     assert progress.outdated == set()
 
@@ -356,7 +356,7 @@ def test_alias_of_a_tenant_does_not_delay_the_node(cluster: FakeCluster, server:
     add_alias(cluster)
     context = with_secondary(cluster, server.address).context
     assert asyncio.run(all_servers.confirm(context, "admin", {ZONE})).unconfirmed
-    assert not asyncio.run(all_servers.wait_for_zones(context, {ZONE})).unconfirmed
+    assert not asyncio.run(all_servers.wait_for_records(context, {ZONE: []})).unconfirmed
 
 
 def test_secondary_that_limits_its_rate(cluster: FakeCluster, server: SerialServer) -> None:

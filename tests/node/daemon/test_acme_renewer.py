@@ -1,11 +1,11 @@
 """Failures and pauses of ACME orders. tests/live/docs/test_public_certificate.py has a real CA."""
 
 import asyncio
-import io
-import json
 import time
+from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -21,6 +21,7 @@ from node.util.faults import faults
 from node.util.http_client import HttpError
 from node.zone.name import from_text
 from raft.proposal import Committed
+from tests.support.acme_server import URL, AcmeServer, make_response
 
 HOST = "dns.example.com"
 
@@ -72,10 +73,8 @@ def test_backoff_outlasts_restarts(voter: Voter) -> None:
 
 
 def test_retry_after_is_obeyed(voter: Voter) -> None:
-    response = requests.Response()
-    response.status_code = 429
-    response.headers["Retry-After"] = "200000"
-    response.raw = io.BytesIO(b'{"type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many"}')
+    body = {"type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many"}
+    response = make_response(429, body, {"Retry-After": "200000"})
     voter.fetch.side_effect = [response, response]
     for after_s, requests_sent in ((0, 1), (199_999, 1), (1, 2)):
         assert "the CA refuses: too many" in voter.restart(after_s)
@@ -121,12 +120,9 @@ def serve_ca(voter: Voter, **fields: object) -> None:
     pair = issue_server_certificate(create_ca("public"), "public", [HOST], days=90)
 
     def respond(_method: str, url: str, *_limits: object, **_options: object) -> requests.Response:
-        response = requests.Response()
-        response.status_code = 201
-        response.headers.update({"Replay-Nonce": "AAAA", "Location": "https://ca.test/", "Retry-After": "0"})
+        headers = {"Replay-Nonce": "AAAA", "Location": "https://ca.test/", "Retry-After": "0"}
         contents = {"chain": pair.certificate + pair.key, "nested": b"[" * 200_000}
-        response.raw = io.BytesIO(contents.get(url.rpartition("/")[2], json.dumps(body | fields).encode()))
-        return response
+        return make_response(201, contents.get(url.rpartition("/")[2], body | fields), headers)
 
     voter.fetch.side_effect = respond
 
@@ -190,3 +186,126 @@ def test_stored_certificate(tmp_path: Path, order: Mock) -> None:
         store.save_certificate(wrong.certificate + wrong.key, time.time())
     assert round((store.load_certificate().renew_at_s - time.time()) / 86_400) == 60
     assert AcmeStore(tmp_path, "https://production.example", [HOST]).load_certificate().renew_at_s == 0
+
+
+# --- with a CA that follows the protocol ----------------------------------------------------------
+
+LOST = HttpError("timeout", "timed out")
+
+
+@pytest.fixture(name="pauses")
+def _pauses(monkeypatch: pytest.MonkeyPatch) -> list[float]:
+    """Collect the pauses before repeated requests, in place of waiting."""
+    pauses: list[float] = []
+    monkeypatch.setattr("acme.client.time", Mock())
+    monkeypatch.setattr("node.certificates.acme_order.time", Mock(wraps=time, sleep=pauses.append))
+    return pauses
+
+
+@pytest.fixture(name="ca")
+def _ca(voter: Voter, pauses: list[float]) -> AcmeServer:
+    def has_record(text: str) -> bool:
+        (records,) = voter.confirm.call_args.args[0].values()
+        return any(text.encode() in rrset.rdatas[0] for rrset in records)
+
+    ca = AcmeServer(lambda: voter.now_s, has_record)
+    voter.fetch.side_effect = ca.fetch
+    return ca
+
+
+def start_renewer(voter: Voter) -> Callable[[int], list[str]]:
+    """Return a function that lets seconds pass, checks once, and returns the codes of the faults."""
+    table = AcmeTable([HOST], directory=f"{URL}/directory")
+    renewer = AcmeRenewer(table, voter.data_dir, Mock(hosts=()), voter.cluster, voter.confirm)
+
+    def check(after_s: int) -> list[str]:
+        voter.now_s += after_s
+        asyncio.run(renewer.check())
+        return [fault.code for fault in faults.present()]
+
+    return check
+
+
+def refusal(status: int, code: str, retry_after_s: int = 0) -> requests.Response:
+    body = {"type": f"urn:ietf:params:acme:error:{code}"}
+    return make_response(status, body, {"Retry-After": str(retry_after_s)})
+
+
+@pytest.mark.parametrize(
+    "path", ["newAccount", "authorization", "challenge", "finalize", "order", "certificate"]
+)
+def test_failed_request_is_repeated_within_its_order(voter: Voter, ca: AcmeServer, path: str) -> None:
+    bad_nonces = [refusal(400, "badNonce"), refusal(400, "badNonce")]
+    ca.failures[path] = [LOST, make_response(502, b"Bad Gateway"), refusal(500, "serverInternal"), *bad_nonces]
+    assert start_renewer(voter)(0) == []
+    assert [order.status for order in ca.orders] == ["valid"]
+
+
+def test_repetition_waits_as_long_as_the_ca_asks(voter: Voter, ca: AcmeServer, pauses: list[float]) -> None:
+    ca.failures["order"] = [refusal(503, "rateLimited", 20), LOST]
+    assert start_renewer(voter)(0) == []
+    assert pauses == [20, 2]
+
+
+@pytest.mark.parametrize(
+    ("path", "failures", "request_count"),
+    [
+        pytest.param("newOrder", [LOST], 1, id="new order"),
+        pytest.param("order", [refusal(403, "unauthorized")], 1, id="refusal"),
+        pytest.param("order", [refusal(429, "rateLimited", 3600)], 1, id="long pause"),
+        pytest.param("order", [LOST] * 10, 7, id="outage"),
+    ],
+)
+def test_repetitions_end(
+    voter: Voter, ca: AcmeServer, path: str, failures: list[Any], request_count: int
+) -> None:
+    ca.failures[path] = [*failures]
+    assert start_renewer(voter)(0) == ["acme_failed"]
+    assert ca.paths.count(path) == request_count
+
+
+def test_failed_validations_stay_within_the_limit(voter: Voter, pauses: list[float]) -> None:
+    ca = AcmeServer(lambda: voter.now_s, lambda _text: False)
+    voter.fetch.side_effect = ca.fetch
+    check = start_renewer(voter)
+    for _ in range(120):
+        check(60)
+    assert len(ca.orders) == 6
+    assert ca.paths.count("newOrder") == 6
+
+
+def test_ca_brings_a_renewal_forward(voter: Voter, ca: AcmeServer) -> None:
+    check = start_renewer(voter)
+    check(0)
+    check(5)
+    ca.advised_s = voter.now_s - 7200
+    check(5 * 3600)
+    assert len(ca.orders) == 1, "the CA wants to be asked only after six hours"
+    assert check(3600) == []
+    assert len(ca.orders) == 2
+    check(5)
+    assert len(ca.orders) == 2
+
+
+@pytest.mark.parametrize("offers_advice", [False, True])
+def test_ca_cannot_delay_a_renewal(voter: Voter, ca: AcmeServer, offers_advice: bool) -> None:
+    ca.offers_advice = offers_advice
+    ca.advised_s = voter.now_s + 100 * 86_400
+    check = start_renewer(voter)
+    check(0)
+    assert check(59 * 86_400) == []
+    assert len(ca.orders) == 1
+    check(2 * 86_400)
+    assert len(ca.orders) == 2
+
+
+def test_missing_advice_is_noted_and_costs_no_order(voter: Voter, ca: AcmeServer) -> None:
+    check = start_renewer(voter)
+    check(0)
+    ca.failures["renewalInfo"] = [LOST]
+    check(5)
+    (note,) = faults.present()
+    assert note.text.endswith("cannot reach the CA: timed out")
+    assert check(5) == ["acme_advice_missing"]
+    assert check(6 * 3600) == []
+    assert len(ca.orders) == 1

@@ -148,11 +148,11 @@ groups:
           description: "Its last addresses stay for an hour. Run: qdns explain {{ $labels.service }}"
 
       - alert: QuorumdnsFlapping
-        expr: sum(increase(qdns_endpoint_transitions_total[10m])) by (instance) > 20
+        expr: max by (service, address) (changes(qdns_endpoint_verdict{verdict="down"}[10m])) > 4
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} verdicts changed in 10 minutes"
-          description: "Endpoints are flapping. Run: qdns event list --kind verdict.changed"
+          summary: "{{ $labels.service }} {{ $labels.address }} went down or up {{ $value }} times in 10 minutes"
+          description: "The endpoint is flapping. Run: qdns event list --kind verdict.changed"
 
       - alert: QuorumdnsVotersDisagree
         expr: max by (service, address) (qdns_endpoint_vote_up) - min by (service, address) (qdns_endpoint_vote_up) == 1

@@ -135,8 +135,20 @@ MANY = (
     ),
     (
         "QuorumdnsFlapping",
-        (('qdns_endpoint_transitions_total{instance="ns1",verdict="down"}', "0+STEPx120"),),
-        {"STEP": ("2", "0")},
+        (
+            ('qdns_endpoint_verdict{service="www",address="192.0.2.1",verdict="down"}', "0x70 1 0 1 0 LASTx40"),
+            # A server of eleven services reboots.
+            ('qdns_endpoint_transitions_total{instance="ns1",verdict="down"}', "0x80 11x40"),
+            ('qdns_endpoint_transitions_total{instance="ns1",verdict="up"}', "0x84 11x40"),
+            *(
+                (
+                    f'qdns_endpoint_verdict{{service="s{number}",address="192.0.2.2",verdict="down"}}',
+                    "0x80 1x3 0x40",
+                )
+                for number in range(11)
+            ),
+        ),
+        {"LAST": ("1", "0")},
     ),
     (
         "QuorumdnsServfail",

@@ -48,7 +48,8 @@ _NOTES = {
 _REWRITERS = ("dns64", "plugin", "filter-aaaa-on-v4", "filter-aaaa-on-v6", "response-policy")
 """Settings with which BIND answers other records than its zones have."""
 _OFF = ("none", "no", "false", "0", "off", "insecure")
-_ALL_CLIENTS = ("any", "0.0.0.0/0", "0/0", "::/0")
+_ALL_CLIENTS = ("any", "0.0.0.0/0", "0/0")
+"""``::/0`` is missing on purpose: it matches only IPv6 clients, and the server may have none."""
 _JOURNAL_HEAD = b";BIND LOG V9"
 _JOURNAL_SERIAL = slice(24, 28)
 """Where the header of a journal has the serial after the last change."""

@@ -1,7 +1,9 @@
 """Zones in the configuration of NSD."""
 
+import os
 import re
 from collections.abc import Iterator
+from itertools import islice, pairwise
 from pathlib import Path
 
 from node.cli.errors import os_reason, usage
@@ -17,7 +19,10 @@ _SECTIONS = ("server", "zone", "pattern", "key", "remote-control", "verify", "tl
 _ZONE_LISTS = ("/var/lib/nsd/zone.list", "/var/db/nsd/zone.list", "/var/nsd/db/zone.list")
 """Where packages of NSD keep the zones of ``nsd-control addzone``."""
 _DEFAULT_TTL_S = 3_600
-_ALL_CLIENTS = ("0.0.0.0/0", "::/0", "::0/0")
+_ALL_CLIENTS = "0.0.0.0/0"
+"""As for BIND, ``::/0`` alone does not make a zone public."""
+_ALTERNATIVES_MAX = 256
+"""Limit for the braces of one ``include``, whose alternatives multiply."""
 _NOTES = {
     "provide-xfr": "provide-xfr is not imported: set [dns] allow_transfer",
     "notify": "notify is not imported: use qdns settings set --also-notify",
@@ -84,15 +89,52 @@ class _Server:
             if setting.key != "include" or not setting.values:
                 yield setting
                 continue
-            pattern = source.locate(self.root, setting.values[0], self.folder)
-            # A missing folder may not have been copied, so it is reported even for a pattern.
-            missing = [] if pattern.parent.exists() and "{" not in pattern.name else [pattern]
-            for included in source.find_included(pattern) or missing:
+            for included in self._iter_included(setting):
                 try:
                     yield from self._iter_settings(included, depth + 1)
                 except OSError as error:
                     self.skipped.append(Skipped(str(included), f"cannot be included: {os_reason(error)}"))
                     yield setting
+
+    def _iter_included(self, include: Setting) -> Iterator[Path]:
+        """Yield the files that an ``include`` names, and those whose absence is to be reported. Raises ``Failure``."""
+        for name in _expand_braces(include):
+            pattern = source.locate(self.root, name, self.folder)
+            paths = source.find_included(pattern)
+            if name != include.values[0]:  # braces make a pattern, and for NSD a pattern need not match
+                paths = [path for path in paths if os.path.lexists(path)]
+            # A missing folder may not have been copied, so it is reported even for a pattern.
+            yield from paths or ([] if pattern.parent.exists() else [pattern])
+
+
+def _expand_braces(include: Setting) -> list[str]:
+    """Return the names that a text such as ``{a,b}.conf`` stands for, in the order of glob(3). Raises ``Failure``."""
+    names = []
+    pending = [include.values[0]]
+    for _ in range(_ALTERNATIVES_MAX):
+        name = pending.pop()
+        if alternatives := _split_first_braces(name):
+            pending += reversed(alternatives)
+        else:
+            names.append(name)
+        if not pending:
+            return names
+    raise usage(f"{include.place}: the braces have too many alternatives", "include a pattern with * instead")
+
+
+def _split_first_braces(name: str) -> list[str]:
+    """Return a name with each alternative in place of its first braces; nothing if it has no complete ones."""
+    depth = 0
+    marks: list[int] = []
+    for token in re.finditer(r"\\.|[{,}]", name):
+        depth += token[0] == "{"
+        if depth == 1 and len(token[0]) == 1:
+            marks.append(token.start())
+        if depth == 1 and token[0] == "}":
+            bounds = islice(pairwise(marks), _ALTERNATIVES_MAX)
+            return [name[: marks[0]] + name[start + 1 : end] + name[token.end() :] for start, end in bounds]
+        depth -= depth > 0 and token[0] == "}"
+    return []
 
 
 def _parse(text: str, path: Path) -> list[Setting]:
@@ -165,7 +207,7 @@ def _read_zone(server: _Server, name: str, settings: list[Setting]) -> SourceZon
         if unread.key == "include"
     ]
     rules = [setting for setting in settings if setting.key == "allow-query"]
-    is_open = any(rule.values[1:] == ["NOKEY"] and rule.values[0] in _ALL_CLIENTS for rule in rules)
+    is_open = any(rule.values == [_ALL_CLIENTS, "NOKEY"] for rule in rules)
     restrictions = [rule for rule in rules if not is_open or rule.values[1:] == ["BLOCKED"]]
     losses += [Loss(source.RESTRICTED, rule.place, str(rule)) for rule in restrictions]
 

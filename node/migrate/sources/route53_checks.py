@@ -11,8 +11,8 @@ from node.migrate.sources.source import CheckConfig, plain_name, read_text
 
 _HINT = "aws route53 list-health-checks > checks.json"
 _SCHEMES = {"HTTP": "http", "HTTP_STR_MATCH": "http", "HTTPS": "https", "HTTPS_STR_MATCH": "https"}
-_TIMEOUT = "6s"
-"""Route 53 waits 4 seconds for the connection, and 2 for the response."""
+_TIMEOUTS = {"TCP": "10s", "HTTP": "6s", "HTTPS": "6s", "HTTP_STR_MATCH": "8s", "HTTPS_STR_MATCH": "8s"}
+"""For HTTP, Route 53 waits 4 seconds for the connection, 2 for the status, and 2 more for a body to search."""
 
 
 class _Check(msgspec.Struct, rename="pascal"):
@@ -55,7 +55,7 @@ def translate_check(config: CheckConfig) -> HealthCheck | None:
         "healthcheck": check,
         "interval": interval,
         "recheck": interval,
-        "timeout": _TIMEOUT,
+        "timeout": _TIMEOUTS[config.type],
         "rise": config.failure_threshold,
         "fall": config.failure_threshold,
     }

@@ -53,6 +53,7 @@ zone "inherited.bind" { type master; file "db"; };
 zone "staff.bind" { type master; file "db"; Allow-Query { staff; }; };
 zone "negated.bind" { type master; file "db"; allow-query { !world; any; }; };
 zone "hidden.bind" { type master; file "db"; include "private.conf"; };
+zone "six.bind" { type master; file "db"; allow-query { ::/0; 10.0.0.0/8; }; };
 zone "interface.bind" { type master; file "db"; allow-query { any; }; allow-query-on { 10.0.0.1; }; };
 zone "secondary.bind" { Type Slave; file "copy"; masters { 127.0.0.1 port 1; }; };
 zone "policy.bind" { type master; file "db"; allow-query { any; }; };
@@ -73,7 +74,7 @@ def test_named_conf(node: Process, tmp_path: Path) -> None:
     }
     write_files(tmp_path, files | PARTS)
     public = in_zone("bind", "plain nested acl including")
-    private = in_zone("bind", "inherited staff negated hidden interface")
+    private = in_zone("bind", "inherited staff negated hidden six interface")
     with running("named -g -n 1 -c named.conf", tmp_path, old, public):
         done = run_import(node, tmp_path / "named.conf")
         assert done.code == 3
@@ -254,7 +255,12 @@ zone:
     name: secondary.nsd
     zonefile: other
     request-xfr: 127.0.0.1@1 NOKEY
+zone:
+    name: six.nsd
+    include-pattern: "staff"
+    allow-query: ::/0 NOKEY
 include: "{folder}/conf.d/*.conf"
+include: "{folder}/{{missing,{{first,second}}}}.conf"
 """
 
 
@@ -265,6 +271,8 @@ def test_nsd_conf(node: Process, tmp_path: Path) -> None:
         "nsd.conf": NSD.format(port=old[1], folder=tmp_path),
         "body.conf": "zonefile: other\nallow-query: 0.0.0.0/0 NOKEY\n",
         "conf.d/more.conf": "zone:\n  name: more.nsd\n  zonefile: other\n",
+        "first.conf": "pattern:\n  name: braces\n  zonefile: other\n",
+        "second.conf": "zone:\n  name: braces.nsd\n  include-pattern: braces\n",
         "zones/zone.list": (
             "# NSD zone list\n# name pattern\nadd added.nsd plain\ndel gone.nsd plain\nadd staff.nsd staff\n"
         ),
@@ -274,8 +282,8 @@ def test_nsd_conf(node: Process, tmp_path: Path) -> None:
         "zones/including": INCLUDING,
     }
     write_files(tmp_path, files | PARTS)
-    public = in_zone("nsd", "plain sorted open including more added")
-    private = in_zone("nsd", "private staff")
+    public = in_zone("nsd", "plain sorted open including more added braces")
+    private = in_zone("nsd", "private staff six")
     with running("nsd -d -c nsd.conf", tmp_path, old, public):
         done = run_import(node, tmp_path / "nsd.conf")
         assert done.zones == public, done

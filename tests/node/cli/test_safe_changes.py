@@ -10,7 +10,7 @@ from node.zone.name import from_text
 from node.zone.rrset import CNAME, A
 from tests.support.api.fake_cluster import WWW, FakeCluster
 from tests.support.cli.results import RunCommands
-from tests.support.import_sources import HEAD, listing, record_set, write
+from tests.support.import_sources import HEAD, health_checks, listing, record_set, write
 
 ONE = "192.0.2.10"
 TWO = "192.0.2.11"
@@ -169,10 +169,8 @@ def test_import_can_allow_an_empty_service(
         write({"zone.json": listing(*record_sets).replace("example.org", "a.test")})
 
     monkeypatch.chdir(tmp_path)
-    checks = [
-        {"Id": ip, "HealthCheckConfig": {"Type": "TCP", "IPAddress": ip, "Port": 80}} for ip in (ONE, TWO)
-    ]
-    write({"checks.json": json.dumps({"HealthChecks": checks})})
+    checks = health_checks({ip: {"Type": "TCP", "IPAddress": ip, "Port": 80} for ip in (ONE, TWO)})
+    write({"checks.json": checks})
     command = "import zone.json --health-checks checks.json --ns ns1.example.net -y"
     write_route53(ONE, TWO)
     prepare(run_commands, command)

@@ -32,6 +32,9 @@ def read_zone(name: str, text: str) -> SourceZone:
         ("acl a { b; }; acl b { a; }; options { allow-query { a; }; };", RESTRICTED),
         ("options { allow-query { key any; }; };", RESTRICTED),
         ("options { allow-query { any; !10/8; }; };", None),
+        ("options { allow-query { ::/0; 10.0.0.0/8; }; };", RESTRICTED),
+        ("options { allow-query { ::/0; !10/8; any; }; };", RESTRICTED),
+        ("options { allow-query { ::/0; 0.0.0.0/0; }; };", None),
         ("options { dns64 64:ff9b::/96 { }; };", "BIND changes answers"),
         ("options { dns64 64:ff9b::/96 { recursive-only yes; }; };", None),
         ('options { response-policy { zone "rpz"; } recursive-only no; };', "BIND changes answers"),
@@ -101,3 +104,33 @@ def test_nsd_without_its_zone_list(run_commands: RunCommands, zones: str, code: 
     (result,) = run_commands("import nsd.conf --yes")
     assert result.code == code, result
     assert "it is missing" in result.out, result
+
+
+@pytest.mark.parametrize(
+    ("pattern", "labels"),
+    [
+        ("{b,a}.conf", "ba"),
+        ("{{c,a},missing,b}.conf", "cab"),
+        ("{[ab],c}.{conf,old}", "abc"),
+        ("{a}.conf", "a"),
+        ("{x,y}.conf", ""),
+    ],
+)
+def test_braces_in_includes_of_nsd(pattern: str, labels: str) -> None:
+    for label in "abc":
+        Path(f"{label}.conf").write_text(f"zone: name: {label}.test zonefile: db")
+    found = read("nsd.conf", f'server:\n  zonesdir: .\ninclude: "{pattern}"')
+    assert [zone.name for zone in found] == [f"{label}.test" for label in labels]
+
+
+@pytest.mark.parametrize("pattern", ["{.,gone}/a.conf", "{a,b.conf"])
+def test_include_of_nsd_that_may_not_have_been_copied(pattern: str) -> None:
+    (skipped,) = read("nsd.conf", f'server:\n  zonesdir: .\ninclude: "{pattern}"')
+    assert not isinstance(skipped, SourceZone)
+    assert skipped.is_error
+
+
+@pytest.mark.parametrize("pattern", ["{a,b}" * 100, "{" + "a," * 1000 + "}"], ids=["product", "list"])
+def test_braces_of_nsd_are_limited(pattern: str) -> None:
+    with pytest.raises(Failure, match="too many alternatives"):
+        read("nsd.conf", f'server:\n  zonesdir: .\ninclude: "{pattern}"')

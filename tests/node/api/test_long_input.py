@@ -163,10 +163,12 @@ def send_all(api: Api, cases: Iterator[Case], check: Callable[[Route, httpx.Resp
 def names_limit(response: httpx.Response, limit: int) -> bool:
     """Return whether a response rejects the request and mentions the limit.
 
-    DynDNS gives the reason in a header instead of the body.
+    DynDNS gives the reason in a header instead of the body. Its clients and external-dns exit after a 4xx.
     """
     text = response.text + response.headers.get("Qdns-Warning", "")
-    return response.status_code in (413, 422) and f" {limit} " in text.replace('"', " ").replace("<", " ")
+    asks_for_retry = response.url.path.startswith("/external-dns") or response.text == "dnserr\n"
+    statuses = (503,) if asks_for_retry else (413, 422)
+    return response.status_code in statuses and f" {limit} " in text.replace('"', " ").replace("<", " ")
 
 
 def iter_heads(values: Iterator[str]) -> Iterator[Case]:

@@ -24,8 +24,11 @@ import requests
 from requests.adapters import HTTPAdapter
 from requests.auth import AuthBase
 from requests.utils import DEFAULT_CA_BUNDLE_PATH
+from urllib3 import Timeout
 from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.exceptions import InvalidHeader
+
+from node.util.host_lookup import find_addresses
 
 _PIECE_BYTES = 65_536
 _HEAD_BYTES_MAX = 64 * 1024
@@ -85,7 +88,7 @@ def fetch(
     request = requests.Request(method, url, all_headers, data=body, json=json, params=query, auth=auth)
     timeouts = min(limits.connect_s, limits.deadline_s), min(limits.silence_s, limits.deadline_s)
     verify: Any = tls or (public_context() if url[:6].lower() == "https:" else True)
-    _deadline_s.set(time.monotonic() + limits.deadline_s)
+    set_deadline(time.monotonic() + limits.deadline_s)
     try:
         with contextlib.ExitStack() as stack:
             pool = pool or stack.enter_context(contextlib.closing(ConnectionPool()))
@@ -93,9 +96,14 @@ def fetch(
             stack.enter_context(response)
             content = _read_body(response, limits.body_bytes, status_only=status_only)
     except (OSError, ValueError) as error:  # the errors of requests are of type OSError
-        raise _explain(error) from None
+        raise explain_error(error) from None
     response._content = content  # noqa: SLF001 - requests has no public way to read a body with a limit
     return response
+
+
+def set_deadline(deadline_s: float) -> None:
+    """Set the monotonic time at which the exchanges of this thread through a ``ConnectionPool`` must end."""
+    _deadline_s.set(deadline_s)
 
 
 def public_context() -> ssl.SSLContext:
@@ -145,7 +153,7 @@ def _read_body(response: requests.Response, bytes_max: int, *, status_only: bool
     return bytes(body)
 
 
-def _explain(error: Exception) -> HttpError:
+def explain_error(error: Exception) -> HttpError:
     """Name the first cause of an error. requests wraps it several times, in messages that hold the URL."""
     cause: BaseException | None = error
     while cause is not None:
@@ -247,17 +255,29 @@ def _check_deadline() -> None:
 class _PlainConnection(HTTPConnection):
     response_class = _DeadlineResponse
 
+    def _new_conn(self) -> socket.socket:
+        """Connect to the first address that works, like urllib3, which would repeat a slow lookup for each request."""
+        failure = OSError()
+        for family, kind, _, _, address in find_addresses(self._dns_host, self.port, socket.SOCK_STREAM):
+            try:
+                with contextlib.ExitStack() as stack:
+                    connection = stack.enter_context(socket.socket(family, kind))
+                    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                    connection.settimeout(Timeout.resolve_default_timeout(self.timeout))
+                    connection.connect(address)
+                    stack.pop_all()
+                    return connection
+            except OSError as error:
+                failure = error
+        raise failure
+
     def connect(self) -> None:
         super().connect()
         _check_deadline()
 
 
-class _TlsConnection(HTTPSConnection):
-    response_class = _DeadlineResponse
-
-    def connect(self) -> None:
-        super().connect()
-        _check_deadline()
+class _TlsConnection(_PlainConnection, HTTPSConnection):
+    pass
 
 
 class ConnectionPool(HTTPAdapter):

@@ -23,6 +23,8 @@ from operator import itemgetter
 from queue import SimpleQueue
 from typing import TypeVar
 
+from node.util.host_lookup import find_addresses
+
 T = TypeVar("T")
 
 ABANDONED_MAX = 8
@@ -142,7 +144,7 @@ async def look_up_host(host: str, kind: socket.SocketKind) -> list[tuple[socket.
 
     The event loop's own ``getaddrinfo`` has two threads for the whole process.
     """
-    rows = await run_in_own_thread(host, partial(socket.getaddrinfo, host, None, type=kind))
+    rows = await run_in_own_thread(host, partial(find_addresses, host, None, kind))
     return [(family, str(address[0])) for family, _, _, _, address in rows]
 
 

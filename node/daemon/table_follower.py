@@ -17,6 +17,7 @@ from node.dns.server.component import DnsComponent
 from node.dns.server.settings import DnsComponentSettings, with_secondaries, with_tsig_keys
 from node.notify.notifier import Notifier
 from node.notify.settings import NotifierSettings, Receiver, receiver_of
+from node.push.clients import preload_client
 from node.push.pusher import Pusher
 from node.push.settings import PusherSettings
 from node.state.apply.push_targets import TARGET
@@ -111,6 +112,8 @@ class TableFollower:
         dns_settings = with_tsig_keys(own.dns, decrypted.tsig_secrets, decrypted.tsig_tables)
         self._dns.reload(with_secondaries(dns_settings, secondaries))
         self._tables.tsig_keys = _list_keys(self._dns.settings)  # the server may have refused some rights
+        for row in self._seen.targets.values():
+            preload_client(row.spec)
         self._pusher.reload(
             replace(own.push, tsig=tsig_secrets, tokens={**decrypted.tokens, **own.push.tokens})
         )

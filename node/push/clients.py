@@ -11,6 +11,7 @@ from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.settings import PusherSettings
 from node.state.model.command_types import Target
+from node.util.preloading import preload
 from node.util.threads import run_in_own_loop
 from node.zone.name import Name
 
@@ -61,6 +62,13 @@ class ThreadedClient:
 
     async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
         await run_in_own_loop(self._subject, partial(self._client.replace, zone, replacements))
+
+
+def preload_client(target: Target) -> None:
+    """Import the client of a target on every node, because any of them may have to push one day."""
+    client = "node.push.rfc2136" if target.kind == "rfc2136" else f"node.push.providers.{target.kind}"
+    # dnspython imports each type at its first use. A failover can bring these without any change by a person.
+    preload(client, "dns.rdtypes.IN.A", "dns.rdtypes.IN.AAAA", "dns.rdtypes.ANY.CNAME")
 
 
 def create_threaded_client(target: Target, settings: PusherSettings) -> PushClient:

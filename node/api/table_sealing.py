@@ -13,7 +13,7 @@ from node.cluster.cluster_tables import PLACEHOLDER, SECRET_KEYS, purpose_of_tok
 from node.config.schema import NotifyTable, TsigTable
 from node.config.secret import SecretError
 from node.config.tsig import tsig_secret
-from node.notify.chat import has_several_targets, is_supported
+from node.notify.chat import has_several_targets, is_supported, lacks_chat
 from node.notify.settings import Chat, receiver_of
 from node.state.apply.push_targets import TARGET
 from node.state.apply.sealed_tables import ABOUT_CHARACTERS_MAX
@@ -134,6 +134,8 @@ def _check_chat_url(url: str) -> None:
         raise SecretError
     if has_several_targets(url):
         raise invalid_body([("/url", _SEVERAL_TARGETS)])
+    if lacks_chat(url):
+        raise invalid_body([("/url", "this URL names no chat; write it as tgram://BOT-TOKEN/CHAT-ID")])
 
 
 def _describe(table: TsigTable | NotifyTable) -> str:

@@ -153,6 +153,9 @@ class NodeStatus(Struct):
     alarms: Annotated[
         list[dict[str, Any]] | UnsetType, doc("the alarms that the node knows of; only with scope=monitor")
     ] = UNSET
+    unreadable_receivers: Annotated[
+        list[str] | UnsetType, doc("the receivers whose secrets it cannot read; only with scope=monitor")
+    ] = UNSET
     public_url: Annotated[
         str | UnsetType, doc("its URL by the name in its public certificate, if any; only with scope=monitor")
     ] = UNSET

@@ -101,6 +101,9 @@ def monitor_row(context: NodeContext) -> NodeStatus:
     alarms = context.findings.alarms
     row = local_row(context, has_digest=False)
     row.alarms = [] if alarms is None else context.main_loop.call(alarms.shared)
+    stored = [name for kind, name in context.unreadable() if kind == "receiver"]
+    settings = context.notifier.settings
+    row.unreadable_receivers = sorted({*stored, *settings.unreadable} - settings.receivers.keys())
     row.public_url = context.public_url()
     row.delays = list(context.dns.freshness.find_delays(context.state().whole))
     return row

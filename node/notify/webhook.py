@@ -12,7 +12,7 @@ from collections.abc import Callable
 from functools import partial
 
 from node.notify.settings import Webhook
-from node.state.notification import Notification, NotificationError
+from node.state.notification import REFUSING_STATUSES, Notification, NotificationError
 from node.util.http_client import HttpError, Limits, fetch
 from node.util.text import one_line
 from node.util.threads import run_in_own_thread
@@ -22,7 +22,6 @@ READ_TIMEOUT_S = 8.0
 DEADLINE_S = 12.0
 _REPLY_BYTES_MAX = 2_000
 _REPLY_CHARACTERS_MAX = 100
-_PERMANENT_STATUSES = (400, 413, 415, 422)
 _TOO_SLOW = "the receiver did not respond in time"
 
 
@@ -64,5 +63,5 @@ async def send_webhook(
         text = f"the receiver answered HTTP {status}"
         if reply := one_line(response.content.decode("utf-8", "replace"), _REPLY_CHARACTERS_MAX):
             text += f": {reply}"
-        raise NotificationError(text, is_permanent=status in _PERMANENT_STATUSES)
+        raise NotificationError(text, is_permanent=status in REFUSING_STATUSES)
     return f"HTTP {status}"

@@ -10,7 +10,7 @@ from fnmatch import fnmatchcase
 from itertools import pairwise, takewhile
 from typing import Any
 
-from node.notify.settings import Receiver
+from node.notify.settings import Chat, Mail, Receiver
 from node.state.state import ServiceState, State, newest_events
 from node.zone.name import to_text
 from tests.incidents.cluster import EPOCH_MS, Attempt, Inbox, IncidentCluster
@@ -327,7 +327,8 @@ def check_deliveries(cluster: IncidentCluster, inbox: Inbox) -> None:
                 f"{where}: a needless duplicate"
             )
 
-        _check_time(cluster, name, attempt, previous, len(failures), where)
+        waits = 0 if previous and _is_continued(inbox, previous) else len(failures)
+        _check_time(cluster, name, attempt, previous, waits, where)
         if failures and is_calm(cluster, failures[0].at_s, attempt.at_s):
             assert attempt.node != failures[-1].node, f"{where}: no other node takes over"
             assert len(failures) < 3 or failures[-1].outcome != "rejected", f"{where}: it is not dropped"
@@ -335,10 +336,15 @@ def check_deliveries(cluster: IncidentCluster, inbox: Inbox) -> None:
         attempts_by_id[first["id"]] += 1
         if attempt.outcome == "accepted":
             accepted_s |= {body["id"]: attempt.at_s for body in attempt.bodies}
-        else:
+        elif not _is_continued(inbox, attempt):
             failures.append(attempt)
 
     _check_senders(cluster, inbox)
+
+
+def _is_continued(inbox: Inbox, attempt: Attempt) -> bool:
+    """Return whether the same node goes on at once after an attempt, with single events or a notice."""
+    return attempt.outcome == "rejected" and isinstance(inbox.receiver.channel, Mail | Chat)
 
 
 def _check_senders(cluster: IncidentCluster, inbox: Inbox) -> None:

@@ -1,13 +1,10 @@
 """Four incidents on three nodes, as the operator on call sees them in a chat and on a phone."""
 
-import json
 import re
 import signal
 import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from http.server import BaseHTTPRequestHandler
-from socketserver import TCPServer
 from typing import Any
 
 import pytest
@@ -17,6 +14,8 @@ from tests.live.loaded_cluster import DISK_BYTES
 from tests.support.browser import BROWSER_MARKS, CHROMIUM, sync_api
 from tests.support.netns import Lab, namespace_problem
 from tests.support.nodes import API_PORT, API_TOKEN, Nodes
+from tests.support.notify.chat_server import ChatHandler, ChatServer
+from tests.support.notify.chat_services import Ntfy
 from tests.support.servers import WebServer
 from tests.support.wait import wait_until
 
@@ -68,26 +67,21 @@ PERIOD = r"Resolved \([\d :-]+ to [\d :-]+ UTC\): "
 PATIENCE_S = 90
 
 
-class Chat(TCPServer):
+class Chat(ChatServer):
     """An ntfy server, whose page has the link of the latest message."""
 
     def __init__(self) -> None:
-        super().__init__((CHAT, 8000), ChatHandler)
-        self.messages: list[dict[str, Any]] = []
+        super().__init__(Ntfy(), (CHAT, 8000), PageHandler)
+        self.messages = self.service.messages
 
     def link(self) -> str:
-        return self.messages[-1]["message"].split()[-1]
+        return self.messages[-1].split()[-1]
 
 
-class ChatHandler(BaseHTTPRequestHandler):
+class PageHandler(ChatHandler):
     server: Chat
 
-    def do_POST(self) -> None:
-        self.server.messages.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
-        self.send_response(200)
-        self.end_headers()
-
-    def do_GET(self) -> None:
+    def do_GET(self) -> None:  # noqa: N802 - the name is that of http.server
         self.send_response(200)
         self.send_header("Content-Type", "text/html")
         self.end_headers()
@@ -105,7 +99,7 @@ class Shift:
         self.page = page
 
     def titles(self) -> list[str]:
-        return [message["title"] for message in self.chat.messages]
+        return [message.partition("\n")[0] for message in self.chat.messages]
 
     def wait_for_title(self, words: str) -> None:
         wait_until(lambda: any(words in title for title in self.titles()), f"a title has {words}", PATIENCE_S)

@@ -1,26 +1,29 @@
-"""Stand in for the chat service of a guide: accept every POST on port 8080, in the background.
+"""Stand in for the receiver of a guide on port 8080, in the background: ntfy, or a webhook that accepts every event.
 
-If the argument names a file, each body is appended to it as a line.
+If the argument names a file, the body of each event for the webhook is appended to it as a line.
 """
 
 import os
 import sys
-from http.server import BaseHTTPRequestHandler
 from pathlib import Path
-from socketserver import TCPServer
+
+sys.path.insert(0, str(Path(__file__).parents[3]))
+
+from tests.support.notify.chat_server import ChatServer
+from tests.support.notify.chat_services import ChatReply, ChatRequest, Ntfy
 
 
-class AcceptingHandler(BaseHTTPRequestHandler):
-    def do_POST(self) -> None:
-        body = self.rfile.read(int(self.headers["Content-Length"]))
+class GuideReceiver(Ntfy):
+    def respond(self, request: ChatRequest) -> ChatReply:
+        if "Qdns-Event" not in request.headers:
+            return super().respond(request)
         if len(sys.argv) > 1:
             with Path(sys.argv[1]).open("ab") as inbox:
-                inbox.write(body + b"\n")
-        self.send_response(200)
-        self.end_headers()
+                inbox.write(request.body + b"\n")
+        return ChatReply(200)
 
 
 if __name__ == "__main__":
-    server = TCPServer(("127.0.0.1", 8080), AcceptingHandler)
+    server = ChatServer(GuideReceiver(), ("127.0.0.1", 8080))
     if os.fork() == 0:
         server.serve_forever()

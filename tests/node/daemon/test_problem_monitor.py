@@ -14,6 +14,7 @@ import structlog
 from msgspec import structs
 
 from node.api_types.problems import StatusProblem
+from node.cluster.cluster_tables import ClusterTables
 from node.cluster.peers import DEADLINE_S, PeerAnswer
 from node.daemon import problem_monitor
 from node.daemon.problem_monitor import ProblemMonitor
@@ -103,6 +104,23 @@ def test_fault_becomes_status_metric_and_notification(cluster: FakeCluster) -> N
     watched.run()
     assert watched.findings.counts == {}
     assert watched.received == [("problem.started", "answers_slow ns1"), ("problem.ended", "answers_slow ns1")]
+
+
+def test_nodes_tell_each_other_which_receivers_they_cannot_read(cluster: FakeCluster) -> None:
+    """A receiver in the file wins over a stored one of the same name."""
+    settings = replace(SETTINGS, unreadable={"in_file": "no such file"})
+    stored = {
+        ("receiver", "stored"): "wrong key",
+        ("receiver", "ops"): "wrong key",
+        ("tsig", "key"): "wrong key",
+    }
+    other = cluster.context(notifier__settings=settings, tables=ClusterTables(unreadable=stored))
+    names = monitor_row(other).unreadable_receivers
+    watched = Watched(cluster)
+    for node, value in (("ns2", names), ("ns3", 5)):
+        watched.answers[node] = PeerAnswer({**(watched.answers[node].row or {}), "unreadable_receivers": value})
+    watched.run(1)
+    assert watched.context.notifier.unable_nodes == {"in_file": {"ns2"}, "stored": {"ns2"}}
 
 
 def test_node_that_is_down_is_in_the_event_list(cluster: FakeCluster) -> None:

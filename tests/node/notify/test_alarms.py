@@ -14,6 +14,8 @@ from node.notify.alarms import ENDED_ROUNDS, Alarms, ClusterView
 from node.notify.problems import (
     AFTERMATH_ROUNDS,
     REBOOT_ROUNDS,
+    ROUNDS_TO_BEGIN,
+    ROUNDS_TO_END,
     START_ROUNDS,
     SUBJECTS_MAX,
     ProblemTracker,
@@ -21,7 +23,7 @@ from node.notify.problems import (
 )
 from node.notify.settings import Chat, NotifierSettings, Receiver, Subscription, Webhook
 from node.state.model.command_types import ReportNode, ReportProblem
-from node.state.notification import Notification, NotificationError
+from node.state.notification import Notification, NotificationError, follows_warning
 from node.util.faults import faults
 
 HOOK = Webhook("https://hooks.example.net/")
@@ -65,6 +67,10 @@ class Nodes:
         """What the receivers answer to the notifications of a problem, by its code."""
         self.without_receivers: set[str] = set()
         """Nodes that cannot read the secrets of the receivers."""
+        self.unable_nodes: dict[str, set[str]] = {}
+        """What the nodes know of that, by receiver."""
+        self.refused_subject = "listed"
+        """A message about this subject is refused for good."""
         self.received: list[dict[str, Any]] = []
         self.notifications: list[Notification] = []
         self.message_sizes: list[int] = []
@@ -92,6 +98,8 @@ class Nodes:
             raise NotificationError("the receiver cannot be reached")
         if error := self.errors.get(notifications[0].event.data["code"]):
             raise error
+        if any(self.refused_subject in sent.event.subject for sent in notifications):
+            raise NotificationError("HTTP 400", is_permanent=True)
         self.received += [sent.body() | {"to": receiver.name, "by": node} for sent in notifications]
         self.notifications += notifications
         self.message_sizes.append(len(notifications))
@@ -113,7 +121,15 @@ class Nodes:
                     tracker.update(problems if seen_by in ("", name) else (), now_ms=self.now_ms)
                     peers = {peer: json.loads(text) for peer, text in shared.items() if peer != name}
                     is_halted = name in self.halted
-                    view = ClusterView(rank, self.has_quorum, peers, is_halted, services={"www.example.org"})
+                    view = ClusterView(
+                        rank,
+                        self.has_quorum,
+                        peers,
+                        is_halted,
+                        services={"www.example.org"},
+                        earlier_nodes=list(self.running)[:rank],
+                        unable_nodes=self.unable_nodes,
+                    )
                     alarms.update(view)
                 await asyncio.gather(*(asyncio.all_tasks() - {asyncio.current_task()}))
 
@@ -152,6 +168,34 @@ def test_only_people_get_one_message_for_a_problem_of_several_nodes(
     nodes.run(LONG, *problems)
     nodes.run(LONG)
     assert nodes.message_sizes == sizes
+
+
+def test_refused_alarm_does_not_hold_back_the_others_of_its_message() -> None:
+    nodes = Nodes()
+    nodes.settings = NotifierSettings("prod", {"team": Receiver("team", Chat("ntfy://chat.example.net/dns"))})
+    problems = [SeenProblem("signatures_end", zone, "warning", "soon") for zone in ("a", "listed", "z")]
+    assert [subject for *_, subject in nodes.run(LONG, *problems)] == ["signatures_end a", "signatures_end z"]
+
+
+@pytest.mark.parametrize(("unable", "sender"), [({"ns1"}, "ns2"), ({"ns1", "ns2"}, "ns3"), ({"ns2"}, "ns1")])
+def test_nobody_waits_for_a_node_that_cannot_read_the_secret(unable: set[str], sender: str) -> None:
+    nodes = Nodes()
+    nodes.without_receivers = unable
+    nodes.unable_nodes = {"ops": unable}
+    assert nodes.run(ROUNDS_TO_BEGIN["warning"] + 2, SLOW) == [(sender, "problem.started", "answers_slow ns2")]
+    assert nodes.run(LONG, SLOW) == []
+    assert nodes.run(ROUNDS_TO_END + 1) == [(sender, "problem.ended", "answers_slow ns2")]
+    assert nodes.run(LONG) == []
+
+
+@pytest.mark.parametrize("severities", [("critical",), ("warning", "critical")])
+def test_only_an_alarm_that_replaces_a_warning_says_so(severities: tuple[Any, ...]) -> None:
+    nodes = Nodes()
+    for severity in severities:
+        nodes.run(LONG, SeenProblem("signatures_end", "example.org", severity, "soon"))
+    nodes.run(LONG)
+    escalations = [follows_warning(sent.event) for sent in nodes.notifications]
+    assert escalations == ([False, True, False] if "warning" in severities else [False, False])
 
 
 def test_elections_and_a_rolling_restart_notify_nobody() -> None:

@@ -12,12 +12,14 @@ import socketserver
 import ssl
 import sys
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 import requests
 import trustme
@@ -33,6 +35,9 @@ from node.notify.webhook import send_webhook
 from node.state.notification import Notification, NotificationError, local_event
 from node.state.state import Event
 from node.util.http_client import HttpError, Limits, fetch
+from tests.support.notify.chat_server import ChatServer
+from tests.support.notify.chat_services import Ntfy
+from tests.support.notify.mail_server import LISTED_DOMAIN, MailServer
 from tests.support.wait import wait_until
 
 DOWN = Event(
@@ -96,7 +101,7 @@ def test_webhook() -> None:
             )
     (headers, body), (repeated_headers, repeated) = receiver.requests
     assert tuple(headers[key] for key in ("idempotency-key", "qdns-event", "qdns-node")) == (
-        "48190-2",
+        "48190-2-1700000000000",
         "endpoint.down",
         "ns1",
     )
@@ -186,7 +191,7 @@ class RedirectingServer(ThreadingHTTPServer):
 @pytest.mark.parametrize("statuses", [(301,), (302,), (303,), (307, 302), (308, 307, 301), (302, 307)])
 def test_chat_fails_at_a_redirect_that_drops_the_message(statuses: tuple[int, ...]) -> None:
     server = RedirectingServer(*statuses)
-    with serving(server), pytest.raises(NotificationError, match=r"error=30[123]"):
+    with serving(server), pytest.raises(NotificationError, match=r"HTTP 30[123]"):
         asyncio.run(send_chat(Chat(f"ntfy://{server.address}/topic"), NOTIFICATION))
 
 
@@ -203,14 +208,17 @@ def test_only_a_lookup_of_a_chat_service_may_lose_its_body(method: str, status: 
     """Matrix sends a body even with the GET that looks for its server, and sends its messages with PUT."""
     server = RedirectingServer(301)
     with serving(server):
-        response = chat_requests._request(method, f"http://{server.address}/", data="null", timeout=30)
+        response = chat_requests._exchange(
+            method, f"http://{server.address}/", time.monotonic() + 30, {"data": "null"}
+        )
     assert response.status_code == status
 
 
-def test_chat_that_waits_for_a_lookup_is_not_overtaken(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The first attempt cannot be stopped. The second one is given up while it waits, and so is never sent."""
-    receiver = WebhookServer(200, body=b"{}")
-    channel = Chat(f"ntfy://{receiver.url.removeprefix('http://').partition('/')[0]}/topic")
+def test_chat_is_not_sent_after_a_lookup_that_outlasts_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first attempt cannot be stopped, and the second waits for it. Both are given up, and so are never sent."""
+    server = ChatServer(Ntfy())
+    channel = Chat(f"ntfy://{server.address}/topic")
+    session = chat.get_session(channel)
     hangs = threading.Event()
     answers = threading.Event()
     look_up = socket.getaddrinfo
@@ -225,33 +233,27 @@ def test_chat_that_waits_for_a_lookup_is_not_overtaken(monkeypatch: pytest.Monke
         await send_chat(channel, dataclasses.replace(NOTIFICATION, cluster=cluster))
 
     async def main() -> None:
-        first = asyncio.create_task(send("first"))
-        await asyncio.to_thread(hangs.wait, 60)
-        first.cancel()
         with monkeypatch.context() as patch:
-            patch.setattr(chat, "TIMEOUT_S", 0.1)
-            with pytest.raises(NotificationError, match="did not respond in time"):
-                await send("second")
+            patch.setattr(chat, "TIMEOUT_S", 0.3)
+            for cluster in ("first", "second"):
+                with pytest.raises(NotificationError, match="did not respond in time"):
+                    await send(cluster)
         answers.set()
         await send("third")
 
+    assert session._services  # the import of Apprise must not use up the first attempt
     monkeypatch.setattr(chat, "TIMEOUT_S", 60)
     monkeypatch.setattr(socket, "getaddrinfo", hang_once)
-    with serving(receiver.server):
+    with serving(server):
         asyncio.run(main())
-    assert [json.loads(request[1])["message"].split()[-1] for request in receiver.requests] == [
-        "first",
-        "third",
-    ]
+    assert [message.split()[-1] for message in server.service.messages] == ["third"]
 
 
 def test_chat_message_with_several_notifications() -> None:
-    receiver = WebhookServer(200, body=b"{}")
-    address = receiver.url.removeprefix("http://").partition("/")[0]
-    with serving(receiver.server):
-        asyncio.run(send_chat(Chat(f"ntfy://{address}/dns"), *[NOTIFICATION] * 100))
-    ((_, content, *_),) = receiver.requests
-    body = json.loads(content)
+    with serving(server := ChatServer(Ntfy())):
+        asyncio.run(send_chat(Chat(f"ntfy://{server.address}/dns"), *[NOTIFICATION] * 100))
+    (request,) = server.service.requests
+    body = request.fields
     assert body["title"] == f"{NOTIFICATION.title} (and 99 more)"
     assert body["message"].startswith("Decided by 2 of 3 nodes\nAlso:\n" + f"{NOTIFICATION.title}\n" * 20)
     assert "For the rest, see qdns status" in body["message"]
@@ -260,14 +262,14 @@ def test_chat_message_with_several_notifications() -> None:
 
 def test_chat(tmp_path: Path) -> None:
     """The text has the cause. Errors have no part of the URL, and a URL cannot name what the node reads."""
-    receiver = WebhookServer(200, body=b"{}")
-    address = receiver.url.removeprefix("http://").partition("/")[0]
-    with serving(receiver.server):
+    server = ChatServer(Ntfy())
+    address = server.address
+    with serving(server):
         assert asyncio.run(send_chat(Chat(f"ntfy://{address}/hidden-topic"), NOTIFICATION)) == "ntfy"
-    body = json.loads(receiver.requests[0][1])
+    body = server.service.requests[0].fields
     assert body["title"] == "www.example.com: 192.0.2.10 is down (connection refused)"
     assert body["message"] == "Decided by 2 of 3 nodes\nCluster: prod"
-    with pytest.raises(NotificationError, match="onnection error") as closed:
+    with pytest.raises(NotificationError, match="connection refused") as closed:
         asyncio.run(send_chat(Chat(f"ntfy://{address}/hidden-topic"), NOTIFICATION))
     assert "hidden" not in str(closed.value)
     (tmp_path / "file").write_text("{}")
@@ -298,7 +300,7 @@ def test_script(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert asyncio.run(run_script(python_script(code, str(out), "$(touch x); *"), NOTIFICATION)) == "exit 0"
     environment, body, words = json.loads(out.read_text())
     assert "OUR_SECRET" not in environment
-    expected = ("endpoint.down", "warning", "problem", "48190-2", "192.0.2.10")
+    expected = ("endpoint.down", "warning", "problem", "48190-2-1700000000000", "192.0.2.10")
     keys = ("QDNS_EVENT", "QDNS_SEVERITY", "QDNS_PHASE", "QDNS_ID", "QDNS_ENDPOINT")
     assert tuple(environment[key] for key in keys) == expected
     assert NOTIFICATION.body() == body
@@ -325,57 +327,6 @@ def test_script_timeout_kills_child_processes(tmp_path: Path, monkeypatch: pytes
 
 
 # --- mail -----------------------------------------------------------------------------------------
-
-
-class MailServer(socketserver.ThreadingTCPServer):
-    """Accepts mail, or rejects a command: with any arguments, or only with the given ones."""
-
-    allow_reuse_address = True
-    daemon_threads = True
-
-    def __init__(self, rejected: str = "", extension: str = "") -> None:
-        self.messages: list[bytes] = []
-        self.lines: list[bytes] = []
-        self.refusal = "550 5.7.1 not you"
-        owner = self
-
-        class Handler(socketserver.StreamRequestHandler):
-            def handle(self) -> None:
-                self.reply("220 here" if rejected != "GREETING" else "421 4.3.2 closing\x1b[0m")
-                while line := self.rfile.readline():
-                    owner.lines.append(line)
-                    command = line.split()[0].upper().decode()
-                    if rejected in (command, line.strip().decode()):
-                        self.reply(owner.refusal)
-                    elif command == "EHLO":
-                        self.reply(f"250-here\r\n250-{extension}\r\n250 SIZE" if extension else "250 here")
-                    elif command == "DATA":
-                        self.reply("354 go on")
-                        self.read_message()
-                        self.reply("250 taken")
-                    elif command == "AUTH":
-                        self.reply("235 hello")
-                    elif command == "HANG":
-                        return
-                    else:
-                        self.reply("250 ok" if command != "QUIT" else "221 bye")
-
-            def read_message(self) -> None:
-                data = b""
-                while (line := self.rfile.readline()) != b".\r\n":
-                    data += line
-                owner.messages.append(data)
-
-            def reply(self, text: str) -> None:
-                self.wfile.write(text.encode() + b"\r\n")
-
-        super().__init__(("127.0.0.1", 0), Handler)
-
-    def channel(self, **fields: Any) -> Mail:
-        port = self.server_address[1]
-        return Mail(
-            "127.0.0.1", port, "none", "dns@example.net", ("ops@example.net", "b@example.net"), **fields
-        )
 
 
 def test_mail() -> None:
@@ -446,6 +397,43 @@ def test_rejected_recipients(refusal: str, rejected: str, kind: type, mails: int
     assert type(caught.value) is kind
     assert not caught.value.is_permanent
     assert len(server.messages) == mails
+
+
+@pytest.mark.parametrize(
+    ("rejected", "refusal", "is_permanent"),
+    [("DATA", "451 try later", False), ("MAIL", "550 not you", False), ("MAIL", "552 too large", True)],
+)
+def test_only_a_refusal_of_the_mail_itself_is_permanent(
+    rejected: str, refusal: str, is_permanent: bool
+) -> None:
+    server = MailServer(rejected)
+    server.refusal = refusal
+    with serving(server), pytest.raises(NotificationError) as caught:
+        asyncio.run(send_mail(server.channel(), [NOTIFICATION]))
+    assert caught.value.is_permanent == is_permanent
+
+
+def test_filter_accepts_a_refused_mail_without_its_text() -> None:
+    listed = Notification("prod", local_event("node.down", 7, 0, LISTED_DOMAIN, "key", detail=LISTED_DOMAIN))
+    with serving(server := MailServer()):
+        with pytest.raises(NotificationError, match="554") as caught:
+            asyncio.run(send_mail(server.channel(), [listed]))
+        asyncio.run(send_mail(server.channel(), [dataclasses.replace(listed, is_withheld=True)]))
+    assert caught.value.is_permanent
+    assert len(server.messages) == 1
+
+
+def test_long_text_in_another_script_keeps_to_the_limits_of_smtp() -> None:
+    event = local_event("problem.started", 7, 0, "code", "key", detail="\N{GREEK SMALL LETTER OMEGA}" * 2_000)
+    with serving(server := MailServer()):
+        asyncio.run(send_mail(server.channel(), [Notification("prod", event)]))
+    assert len(server.messages) == 1
+
+
+@pytest.mark.parametrize("event", [DOWN, local_event("events.missed", 7, 0, "cluster", "1")])
+def test_id_does_not_repeat_after_a_restore(event: Event) -> None:
+    later = msgspec.structs.replace(event, at_ms=event.at_ms + 1)
+    assert Notification("prod", event).key != Notification("prod", later).key
 
 
 def test_quoted_replies_are_short_and_printable() -> None:
@@ -531,10 +519,9 @@ def test_subject_of_single_event() -> None:
 def test_node_that_noticed_an_event_is_not_its_author(kind: str, is_observation: bool) -> None:
     event = Event(7, 0, 1_700_000_000_000, kind, "subject", {"detail": "failover is frozen"}, "ns3")
     notification = Notification("prod", event)
-    receiver = WebhookServer(200)
-    with serving(receiver.server):
-        asyncio.run(send_chat(Chat(ntfy_url("ntfy", receiver)), notification))
-    chat_text = json.loads(receiver.requests[0][1])["message"]
+    with serving(server := ChatServer(Ntfy())):
+        asyncio.run(send_chat(Chat(f"ntfy://{server.address}/dns"), notification))
+    (chat_text,) = server.service.messages
     mail_text = build_message(Mail("127.0.0.1", 25, "none", "a@b", ("c@d",)), [notification]).get_content()
 
     for text in (chat_text, mail_text):
@@ -549,10 +536,6 @@ def test_body_repeats_only_a_title_that_was_cut_off() -> None:
     assert notification.lines_below("failover is ...") == [detail, "Problem: frozen"]
 
 
-def ntfy_url(scheme: str, receiver: WebhookServer) -> str:
-    return f"{scheme}://127.0.0.1:{receiver.server.server_address[1]}/alerts?mode=private"
-
-
 def test_only_chat_gains_the_cas_of_the_system(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     authority = trustme.CA()
     path = tmp_path / "ca.pem"
@@ -562,15 +545,15 @@ def test_only_chat_gains_the_cas_of_the_system(monkeypatch: pytest.MonkeyPatch, 
     cluster_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     authority.issue_cert("127.0.0.1").configure_cert(server_tls)
     trustme.CA().configure_trust(cluster_tls)
-    receiver = WebhookServer(200)
-    receiver.server.socket = server_tls.wrap_socket(receiver.server.socket, server_side=True)
-    chat_url = ntfy_url("ntfys", receiver)
-    url = receiver.url.replace("http:", "https:")
+    server = ChatServer(Ntfy())
+    server.socket = server_tls.wrap_socket(server.socket, server_side=True)
+    chat_url = f"ntfys://{server.address}/alerts?mode=private"
+    url = f"https://{server.address}/"
 
-    with serving(receiver.server):
+    with serving(server):
         with pytest.warns(InsecureRequestWarning):
             asyncio.run(send_chat(Chat(f"{chat_url}&verify=no"), NOTIFICATION))
-        with pytest.raises(NotificationError, match="Connection error"):
+        with pytest.raises(NotificationError, match="invalid certificate"):
             asyncio.run(send_chat(Chat(chat_url), NOTIFICATION))
         authority.cert_pem.write_to_path(path)
         assert asyncio.run(send_chat(Chat(chat_url), NOTIFICATION)) == "ntfy"
@@ -579,4 +562,4 @@ def test_only_chat_gains_the_cas_of_the_system(monkeypatch: pytest.MonkeyPatch, 
             fetch("POST", url, Limits(30, 1024), body=b"{}", tls=cluster_tls)
         with pytest.raises(requests.exceptions.SSLError):
             requests.post(url, data=b"{}", timeout=30)
-    assert len(receiver.requests) == 2
+    assert len(server.service.messages) == 2

@@ -18,6 +18,7 @@ from node.notify import mail, mail_connection
 from node.notify.mail import send_mail
 from node.notify.settings import Mail
 from node.state.notification import Notification, NotificationError, local_event
+from tests.support.notify.mail_server import SmtpDialog
 from tests.support.ports import free_port
 
 NOTIFICATION = Notification("prod", local_event("notification.test", 1, 1, "mail", "key", detail="a test"))
@@ -53,13 +54,12 @@ class SmtpPeer:
                 await self.greets_after.wait()
             if self.greeting:
                 writer.write(f"{self.greeting}\r\n".encode())
-            replies = {"EHLO": "250-here\r\n250 STARTTLS", "STARTTLS": "220 go on", "DATA": "354 go on"}
-            replies |= {"HELO": "250 ok", "MAIL": "250 ok", "RCPT": "250 ok", ".": "250 ok", "QUIT": "221 bye"}
+            dialog = SmtpDialog("STARTTLS")
             while line := await reader.readline():
                 self.lines.append(line.decode("latin-1").strip())
                 command = self.lines[-1].partition(" ")[0]
-                if command in replies and command != self.ignored:
-                    writer.write(f"{replies[command]}\r\n".encode())
+                if (reply := dialog.respond(line)) and command != self.ignored:
+                    writer.write(f"{reply}\r\n".encode())
                 if command == "STARTTLS" and self.tls is not None:
                     await writer.start_tls(self.tls)
         self.disconnected.set()

@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+from dataclasses import replace
 from typing import Any
 from unittest.mock import AsyncMock
 
@@ -306,6 +307,84 @@ def test_rejected_notification_does_not_block_others() -> None:
     assert len(world.keys_of("notification.abandoned")) == 1
 
 
+@pytest.mark.parametrize("refused", [0, 1, 2])
+def test_refused_event_does_not_take_the_others_of_its_message_with_it(refused: int) -> None:
+    world = World(replace(MAIL, subscription=Subscription(("endpoint.*",))))
+    addresses = ["192.0.2.1", "192.0.2.2", "192.0.2.3"]
+    world.refused_word = addresses[refused]
+    world.wall_ms += 60_000  # the time to gather events has passed
+
+    async def scenario() -> None:
+        for address in addresses:
+            world.log.vote(address, up=False)
+        await asyncio.sleep(10)
+        assert world.keys() == world.keys_of("verdict.changed")
+        assert ["was refused" in title for (title,) in world.messages] == [each == refused for each in range(3)]
+        assert len(world.keys_of("notification.abandoned")) == 1
+
+        world.refused_word = "listed"
+        for address in addresses:
+            world.log.vote(address, up=True)
+        await asyncio.sleep(10)
+        assert world.mails[3:] == [3]
+
+    run_notifiers(world, scenario)
+
+
+def test_alerts_wait_for_a_receiver_that_refuses_everything() -> None:
+    """Telegram answers 400 for a deleted chat, too. After the repair, the alerts share a message as usual."""
+    world = World(MAIL)
+    world.error = NotificationError("HTTP 400", is_permanent=True)
+
+    async def scenario() -> None:
+        world.log.vote("192.0.2.1", up=False)
+        world.log.vote("192.0.2.2", up=False)
+        await asyncio.sleep(3600)
+        world.error = None
+        await asyncio.sleep(400)
+
+    run_notifiers(world, scenario)
+    assert world.mails == [2]
+    assert world.log.state.receivers["mail"].abandoned == 0
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_alarm_that_missed_a_recipient_is_noted(is_removed: bool) -> None:
+    """The note ends with the next alert that reaches everybody, or with the receiver."""
+    world = World(MAIL)
+    world.error = PartlyAcceptedError("the mail server rejected bob@example.net")
+    notifier = world.notifiers[FIRST]
+    alarm = Notification("prod", local_event("node.down", 1, 1, "ns3", "key"))
+
+    async def scenario() -> None:
+        await notifier.send(MAIL, [alarm], FIRST)
+        (fault,) = faults.present()
+        assert fault.severity == "note"
+        assert "bob@example.net" in fault.text
+        world.error = None
+        if is_removed:
+            notifier.reload(NotifierSettings("prod"))
+        else:
+            await notifier.send(MAIL, [alarm], FIRST)
+        assert faults.present() == []
+
+    run_notifiers(world, scenario)
+
+
+def test_nobody_waits_for_a_node_that_cannot_read_the_secret() -> None:
+    world = World()
+
+    async def scenario() -> None:
+        world.notifiers[FIRST].reload(NotifierSettings("prod"))
+        for notifier in world.notifiers.values():
+            notifier.unable_nodes = {"ops": {FIRST}}
+        world.log.vote("192.0.2.1", up=False)
+        await asyncio.sleep(1)
+        assert [node for node, _ in world.accepted] == [SECOND]
+
+    run_notifiers(world, scenario)
+
+
 def test_node_without_quorum_does_not_notify() -> None:
     world = World()
     world.without_quorum = {FIRST}
@@ -478,8 +557,15 @@ def test_reload_of_receivers() -> None:
 
 
 @pytest.mark.parametrize("channel", [Chat("ntfy://chat.test/ann/bob"), HOOK.channel, MAIL.channel])
-def test_unsupported_service_is_a_problem_until_it_is_corrected(channel: Any) -> None:
-    world = World(Receiver("ops", Chat("opsgenie://0123456789abcdef")))
+@pytest.mark.parametrize(
+    ("url", "text"),
+    [
+        ("opsgenie://0123456789abcdef", "does not belong to a supported service"),
+        ("tgram://123456789:0123456789abcdef", "names no chat"),
+    ],
+)
+def test_unusable_url_is_a_problem_until_it_is_corrected(channel: Any, url: str, text: str) -> None:
+    world = World(Receiver("ops", Chat(url)))
     corrected = Receiver("ops", channel)
 
     async def main() -> None:
@@ -488,7 +574,7 @@ def test_unsupported_service_is_a_problem_until_it_is_corrected(channel: Any) ->
             (fault,) = faults.present()
             assert fault.code == "receiver_failing"
             assert fault.subject == "ops"
-            assert "does not belong to a supported service" in fault.text
+            assert text in fault.text
             assert "0123456789abcdef" not in fault.text
             assert world.attempts == []
 

@@ -34,6 +34,8 @@ class World:
         self.last_receiver: Receiver | None = None
         """The settings with which the last message was sent."""
         self.error: NotificationError | None = None
+        self.refused_word = "listed"
+        """A message with this word in a title is refused for good."""
         self.unreachable: set[str] = set()
         self.without_quorum: set[str] = set()
         self.without_log: set[str] = set()
@@ -57,6 +59,8 @@ class World:
             self.last_receiver = receiver
             if self.error is not None:
                 raise self.error
+            if any(self.refused_word in each.title for each in notifications):
+                raise NotificationError("HTTP 400", is_permanent=True)
             self.accepted += [(by, each.key) for each in notifications]
             self.mails.append(sum(1 + len(each.others) for each in notifications))
             self.messages.append([each.title for each in notifications])
@@ -97,7 +101,7 @@ class World:
     def keys_of(self, *names: str) -> list[str]:
         """Return the keys of the log's events of these kinds."""
         events = self.log.state.events
-        return [f"{events[n].index}-{events[n].number}" for n in sorted(events) if events[n].kind in names]
+        return [Notification("prod", events[n]).key for n in sorted(events) if events[n].kind in names]
 
     def reports(self) -> list[ReportNotification]:
         return [each for each in self.log.entries if isinstance(each, ReportNotification)]

@@ -1,0 +1,1 @@
+"""Stand-ins for the chat services, pagers and mail servers that receive alerts."""

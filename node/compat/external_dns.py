@@ -10,6 +10,7 @@ operator what is left out.
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
 
 import msgspec
 import structlog
@@ -22,6 +23,7 @@ from node.api.http.names import closest_zone, read_name, read_rdatas, read_type
 from node.api.http.problem_details import Problem, problem_response
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
+from node.api.v1.bulk import try_write
 from node.compat.powerdns.contents import record_content
 from node.compat.powerdns.handlers import no_content
 from node.compat.powerdns.rows import Row
@@ -59,6 +61,8 @@ _Change = AddRdatas | PutRRset | RemoveRdatas
 _PROBLEM_S = 600.0
 """Seconds for which the status shows an ignored record. By default, external-dns asks again every minute."""
 _PROBLEM_CHARACTERS_MAX = 500
+_TRIALS_MAX = 200
+"""Limit for the search for the refused changes of a request. One among 1,000 takes about 20 trials."""
 logger = structlog.get_logger()
 
 
@@ -80,6 +84,11 @@ class WebhookRRset(Body, forbid_unknown_fields=False):
     set_identifier: str = msgspec.field(default="", name="setIdentifier")
     properties: list[WebhookProperty] | None = msgspec.field(default=None, name="providerSpecific")
 
+    @property
+    def owned_name(self) -> str:
+        """The name for which this is an ownership record; empty for other records."""
+        return (self.labels or {}).get("ownedRecord", "")
+
 
 class WebhookChanges(Body, rename="camel"):
     """Changes to any zones.
@@ -92,6 +101,15 @@ class WebhookChanges(Body, rename="camel"):
     update_old: list[WebhookRRset] | None = None
     update_new: list[WebhookRRset] | None = None
     delete: list[WebhookRRset] | None = None
+
+
+@dataclass
+class _Group:
+    """Changes of one name and of its ownership records, which are made together or not at all."""
+
+    name: str
+    changes: list[tuple[Name, _Change]] = field(default_factory=list)
+    """Each change with its zone."""
 
 
 def _route(method: str, path: str, *, accepts_zone_scopes: bool = False) -> Route:
@@ -202,38 +220,81 @@ def _report(problems: dict[Name, list[str]]) -> None:
 
 @_route("POST", "/records", accepts_zone_scopes=True)
 def change_rrsets(context: ApiContext, request: Request) -> Proposal | Response:
-    """Apply either all changes or none of them.
+    """Apply the changes in one log entry, without those that are forbidden or would be refused.
 
-    Those that the client may not make are left out. external-dns adds its ownership records after ``adjust_rrsets``,
-    and their names may be outside the zone or the token's scope.
+    ``adjust_rrsets`` cannot foresee all of these. external-dns adds its ownership records later, and their names may be
+    outside the zone or the token's scope. Whether it deletes a record that is in the way depends on its settings.
     """
-    state = context.state()
-    body = read_model(WebhookChanges, request)
-    changes: dict[Name, list[_Change]] = defaultdict(list)
     problems: dict[Name, list[str]] = defaultdict(list)
+    groups = _read_groups(context.state(), request, problems)
+    accepted = _without_refused(context, request, groups, problems)
+    _report(problems)
+    if not groups:
+        return Response(status_code=204)
+    # If nothing is left, the cluster has the last word, because a trial does not look up host names.
+    return Proposal(_make_batch(accepted or groups), no_content, _refuse)
+
+
+def _read_groups(state: State, request: Request, problems: dict[Name, list[str]]) -> list[_Group]:
+    """Return the changes that the client may make, and add the others to ``problems``. Raises ``Problem``."""
+    body = read_model(WebhookChanges, request)
+    groups: dict[tuple[str, bool], _Group] = {}
     # ``update_old`` is not needed: ``update_new`` replaces the whole RRset.
-    for change, given in ((RemoveRdatas, body.delete), (PutRRset, body.update_new), (AddRdatas, body.create)):
-        for webhook_rrset in until_cancelled(given or ()):
+    for change, rrsets in ((RemoveRdatas, body.delete), (PutRRset, body.update_new), (AddRdatas, body.create)):
+        for given in until_cancelled(rrsets or ()):
+            name = given.owned_name or given.name
+            # A deletion may make room for a creation, so it stays with it. An update depends on neither.
+            group = groups.setdefault((name, change is PutRRset), _Group(name))
             try:
-                zone = _require_writable(state, request, webhook_rrset)
+                zone = _require_writable(state, request, given)
             except Problem as problem:
-                apex, text = _describe_omission(state, webhook_rrset, problem.detail)
+                apex, text = _describe_omission(state, given, problem.detail)
                 problems[apex].append(text)
             else:
-                changes[zone.name].append(change(_read_rrset(state, zone, webhook_rrset)))
-    steps = tuple(
-        ChangeZone(zone, _without_alias_conflicts(state.zones[zone], zone_changes, problems))
-        for zone, zone_changes in changes.items()
-    )
-    _report(problems)
-    steps = tuple(step for step in steps if step.changes)
-    return Proposal(BatchCommand(steps), no_content, _refuse) if steps else Response(status_code=204)
+                group.changes.append((zone.name, change(_read_rrset(state, zone, given))))
+    return [group for group in groups.values() if group.changes]
+
+
+def _without_refused(
+    context: ApiContext, request: Request, groups: list[_Group], problems: dict[Name, list[str]]
+) -> list[_Group]:
+    """Return the groups that a copy of the State accepts, and add the others to ``problems``.
+
+    All groups are tried together first, and then each half of what is refused.
+    """
+    state = context.state().whole
+    accepted: list[_Group] = []
+    pending = [groups] if groups else []
+    trial_count = 0
+    while pending:
+        part = pending.pop()
+        trial_count += 1
+        try:
+            state = try_write(state, _make_batch(part), request, context)
+        except Problem as problem:
+            if len(part) > 1 and trial_count < _TRIALS_MAX:
+                pending += part[len(part) // 2 :], part[: len(part) // 2]
+                continue
+            for group in part:
+                apex, _ = group.changes[0]
+                problems[apex].append(f"{group.name[:255]}: {problem.detail}")
+        else:
+            accepted += part
+    return accepted
+
+
+def _make_batch(groups: list[_Group]) -> BatchCommand:
+    by_zone: dict[Name, list[_Change]] = defaultdict(list)
+    for group in groups:
+        for zone, change in group.changes:
+            by_zone[zone].append(change)
+    return BatchCommand(tuple(ChangeZone(zone, tuple(changes)) for zone, changes in by_zone.items()))
 
 
 def _describe_omission(state: State, given: WebhookRRset, reason: str) -> tuple[Name, str]:
     """Return the zone that a change concerns, or the root, and a text that says why the change is left out."""
     text = f"{given.name[:255]}: {reason}"
-    owned = (given.labels or {}).get("ownedRecord")
+    owned = given.owned_name
     if owned:
         text = (
             f"external-dns will never change or delete {owned[:255]}, because it cannot write the ownership record"
@@ -244,29 +305,6 @@ def _describe_omission(state: State, given: WebhookRRset, reason: str) -> tuple[
     except Problem:
         zone = None
     return zone.name if zone else ROOT, text
-
-
-def _without_alias_conflicts(
-    zone: Zone, changes: list[_Change], problems: dict[Name, list[str]]
-) -> tuple[_Change, ...]:
-    """Leave out the addresses and CNAMEs at the name of an ALIAS that stays, and add them to ``problems``.
-
-    By default external-dns does not manage ALIAS records, and assumes that their names are unused.
-    ``adjust_rrsets`` cannot know whether it will delete one.
-    """
-    deleted = {
-        change.rrset.name
-        for change in changes
-        if isinstance(change, RemoveRdatas) and change.rrset.type == ALIAS
-    }
-    allowed = []
-    for change in changes:
-        name = change.rrset.name
-        if change.rrset.type in (A, AAAA, CNAME) and name in zone.aliases and name not in deleted:
-            problems[zone.name].append(f"{format_name(name)}: it has an ALIAS")
-        else:
-            allowed.append(change)
-    return tuple(allowed)
 
 
 def _refuse(refused: Refused, _state: State) -> Problem:

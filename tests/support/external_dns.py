@@ -1,4 +1,4 @@
-"""Stands in for Kubernetes' external-dns, with its webhook provider, the TXT registry and ``--policy=sync``.
+"""Stands in for Kubernetes' external-dns, with its webhook provider, the TXT registry and the policies of ``--policy``.
 
 The source is github.com/kubernetes-sigs/external-dns: ``provider/webhook/webhook.go`` and ``controller/controller.go``
 for the statuses, ``plan/`` for the changes, and ``registry/`` for the ownership records.
@@ -35,11 +35,13 @@ class ExternalDns:
         send: Callable[[str, str, object], Any],
         owner: str = "default",
         txt_prefix: str = "%{record_type}-",
+        policy: str = "sync",
     ) -> None:
         """``send`` takes the method, the path below the webhook's URL and the body, and returns the response."""
         self._send = send
         self._heritage = f'"heritage=external-dns,external-dns/owner={owner}"'
         self._txt_prefix = txt_prefix
+        self._deletes = {"sync": True, "upsert-only": False}[policy]
 
     def synchronize(self, *sources: Endpoint) -> bool:
         """Run once for the endpoints that Kubernetes has; return whether there was something to change."""
@@ -72,7 +74,7 @@ class ExternalDns:
             ],
             "updateOld": [present[key] for key in changed],
             "updateNew": [desired[key] for key in changed],
-            "delete": [present[key] for key in sorted(owned - desired.keys())],
+            "delete": [present[key] for key in sorted(owned - desired.keys()) if self._deletes],
         }
 
     def _is_owned(self, row: Endpoint, listed: dict[Key, Endpoint]) -> bool:

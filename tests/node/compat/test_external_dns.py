@@ -2,18 +2,22 @@
 
 import hashlib
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
+from node.compat import external_dns as webhook
 from node.monitoring.context import Token
+from node.state.apply.quotas import QUOTA
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.model.command import PutZone
+from node.state.model.quota_types import Quota
 from node.state.model.secondary_types import SecondaryZone
 from node.util.faults import faults
 from node.zone.name import from_text
 from node.zone.rrset import RDATAS_MAX
 from tests.support.api.fake_cluster import Api, FakeCluster
-from tests.support.external_dns import ExternalDns, endpoint
+from tests.support.external_dns import ExternalDns, ExternalDnsRetry, endpoint
 from tests.support.state import machine as states
 
 RECORDS = "/external-dns/records"
@@ -135,7 +139,7 @@ def test_changes_apply_together(api: Api) -> None:
     assert change(api, create=[old]) == 204
     assert change(api, updateOld=[old], updateNew=[new]) == 204
     before = api.get(RECORDS).json()
-    assert change(api, create=[endpoint("b.example.org", "A", "192.0.2.3"), alias]) == 503
+    assert change(api, create=[alias]) == 503
     assert api.get(RECORDS).json() == before
     assert change(api, create=[alias], delete=[new]) == 204
 
@@ -210,6 +214,63 @@ def test_wrong_ingress_does_not_hold_back_a_correct_one_of_its_name(api: Api) ->
     external_dns.synchronize(endpoint(APP, "A", "192.0.2.1"))
     external_dns.synchronize(endpoint(APP, "A", "192.0.2.2"), endpoint(APP, "CNAME", "a.test", "b.test"))
     assert targets(api, APP) == ["192.0.2.2"]
+
+
+def ingresses(count: int, address: str, prefix: str = "web") -> list[dict[str, Any]]:
+    return [endpoint(f"{prefix}{number}.example.org", "A", address) for number in range(count)]
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        (endpoint(APP, "A", "192.0.2.1"), endpoint(APP, "CNAME", "lb.test")),
+        (endpoint(APP, "CNAME", "lb.test"), endpoint(APP, "A", "192.0.2.1")),
+    ],
+)
+def test_new_type_without_deletions_blocks_no_others(
+    api: Api, old: dict[str, Any], new: dict[str, Any]
+) -> None:
+    external_dns = start_external_dns(api, policy="upsert-only")
+    external_dns.synchronize(old, *ingresses(3, "192.0.2.2"))
+    others = ingresses(6, "192.0.2.3")
+    external_dns.synchronize(new, *others)
+    assert [targets(api, other["dnsName"]) for other in others] == [["192.0.2.3"]] * 6
+    assert targets(api, APP) == old["targets"]
+    assert f"{new['recordType'].lower()}-{APP}" not in api.get(RECORDS).text
+    (note,) = notes()
+    assert f"{APP}. cannot have a CNAME beside A" in note
+
+    with pytest.raises(ExternalDnsRetry):
+        external_dns.synchronize(new, *others)
+    assert change(api, delete=[old]) == 204
+    external_dns.synchronize(new, *others)
+    assert targets(api, APP) == new["targets"]
+
+
+def test_full_zone_still_takes_new_addresses_of_its_names(api: Api) -> None:
+    external_dns = start_external_dns(api)
+    external_dns.synchronize(endpoint(APP, "A", "192.0.2.1"))
+    count = api.cluster.state.zones[from_text("example.org")].record_count
+    api.cluster.do(QUOTA.put(Quota("zone", "example.org", (("records", count),))))
+    external_dns.synchronize(endpoint(APP, "A", "192.0.2.2"), endpoint(APP, "AAAA", "2001:db8::2"))
+    assert targets(api, APP) == ["192.0.2.2"]
+    (note,) = notes()
+    assert "quota" in note
+
+
+def test_search_for_refused_names_is_limited(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    api.cluster.do(QUOTA.put(Quota("zone", "example.org", (("records", 1),))))
+    try_write = Mock(wraps=webhook.try_write)
+    monkeypatch.setattr(webhook, "try_write", try_write)
+    assert change(api, create=ingresses(1000, "192.0.2.1")) == 503
+    assert try_write.call_count < 250
+
+
+def test_name_with_an_alias_gets_no_ownership_record(api: Api) -> None:
+    """With it, external-dns would take an address that an operator adds later for its own, and delete it."""
+    assert change(api, create=[endpoint(APP, "ALIAS", "www.example.org")]) == 204
+    start_external_dns(api).synchronize(endpoint(APP, "A", "192.0.2.1"), *ingresses(1, "192.0.2.2"))
+    assert f"a-{APP}" not in api.get(RECORDS).text
 
 
 @pytest.mark.parametrize(

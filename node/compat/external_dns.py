@@ -110,6 +110,8 @@ class _Group:
     name: str
     changes: list[tuple[Name, _Change]] = field(default_factory=list)
     """Each change with its zone."""
+    may_mark: list[bool] = field(default_factory=list)
+    """For each new ownership record, whether the client may write it. external-dns 0.17 sends two."""
 
 
 def _route(method: str, path: str, *, accepts_zone_scopes: bool = False) -> Route:
@@ -248,11 +250,16 @@ def _read_groups(state: State, request: Request, problems: dict[Name, list[str]]
             try:
                 zone = _require_writable(state, request, given)
             except Problem as problem:
+                is_writable = False
                 apex, text = _describe_omission(state, given, problem.detail)
                 problems[apex].append(text)
             else:
+                is_writable = True
                 group.changes.append((zone.name, change(_read_rrset(state, zone, given))))
-    return [group for group in groups.values() if group.changes]
+            if given.owned_name and change is AddRdatas:
+                group.may_mark.append(is_writable)
+    # external-dns never changes or deletes a name without an ownership record, so its address would get out of date.
+    return [group for group in groups.values() if group.changes and (any(group.may_mark) or not group.may_mark)]
 
 
 def _without_refused(
@@ -296,10 +303,8 @@ def _describe_omission(state: State, given: WebhookRRset, reason: str) -> tuple[
     text = f"{given.name[:255]}: {reason}"
     owned = given.owned_name
     if owned:
-        text = (
-            f"external-dns will never change or delete {owned[:255]}, because it cannot write the ownership record"
-            f" {text}; use --txt-prefix='%{{record_type}}-owner.'"
-        )
+        advice = "use --txt-prefix='%{record_type}-owner.'"
+        text = f"{owned[:255]}: its ownership record cannot be written ({advice}): {text}"
     try:
         zone = closest_zone(state, read_name(owned or given.name))
     except Problem:

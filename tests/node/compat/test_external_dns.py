@@ -283,14 +283,38 @@ def test_name_with_an_alias_gets_no_ownership_record(api: Api) -> None:
 )
 def test_ownership_record_that_cannot_be_written_blocks_no_others(api: Api, name: str, scope: str) -> None:
     external_dns = start_external_dns(api, f"zone=example.org {scope}")
-    external_dns.synchronize(
-        endpoint(name, "A", "192.0.2.1"), endpoint("app.fra.example.org", "A", "192.0.2.2")
-    )
-    assert targets(api, name) == ["192.0.2.1"]
+    sources = endpoint(name, "A", "192.0.2.1"), endpoint("app.fra.example.org", "A", "192.0.2.2")
+    external_dns.synchronize(*sources)
+    assert targets(api, name) == [], "external-dns could never change or delete it"
     assert targets(api, "app.fra.example.org") == ["192.0.2.2"]
     assert f"a-{name}" not in api.get(RECORDS).text
+
+    faults.end_all("external_dns_ignored")
+    external_dns.synchronize(*sources)
     (note,) = notes()
-    assert f"will never change or delete {name}" in note
+    assert f"{name}: its ownership record" in note
+
+
+def test_name_is_managed_once_the_prefix_is_corrected(api: Api) -> None:
+    start_external_dns(api).synchronize(endpoint("example.org", "A", "192.0.2.1"))
+    start_external_dns(api, txt_prefix=PREFIX).synchronize(endpoint("example.org", "A", "192.0.2.2"))
+    assert targets(api, "example.org") == ["192.0.2.2"]
+
+
+def test_one_ownership_record_is_enough(api: Api) -> None:
+    """external-dns 0.17 writes a second one, at the name itself."""
+    labels = {"labels": {"ownedRecord": "example.org"}}
+    marks = [endpoint(name, "TXT", "owner") | labels for name in ("example.org", "a-example.org")]
+    assert change(api, create=[endpoint("example.org", "A", "192.0.2.1"), *marks]) == 204
+    assert targets(api, "example.org") == ["192.0.2.1"]
+
+
+def test_address_stays_if_its_successor_cannot_be_owned(api: Api) -> None:
+    name = f"{'a' * 59}.{'b' * 59}.{'c' * 59}.{'d' * 57}.example.org"  # too long for the prefix "cname-"
+    external_dns = start_external_dns(api)
+    external_dns.synchronize(endpoint(name, "A", "192.0.2.1"))
+    external_dns.synchronize(endpoint(name, "CNAME", "lb.test"))
+    assert targets(api, name) == ["192.0.2.1"]
 
 
 @pytest.mark.parametrize("body", [{"Create": []}, {"create": [endpoint(APP, "A", "192.0.2.300")]}])

@@ -37,6 +37,8 @@ def list_modules():
     while True:
         is_importing = any("importlib._bootstrap" in frame.f_code.co_filename for frame in walk_frames())
         if request.exists() and not is_importing:
+            # An order would wait two minutes for the name server, which does not exist.
+            sys.modules["node.daemon.acme_renewer"].CONFIRM_S_MAX = 0
             request.write_text(" ".join(sys.modules.copy()))
             request.rename("modules")
         time.sleep(0.1)
@@ -202,5 +204,5 @@ def test_failover_alert_push_and_renewal_import_nothing(tmp_path: Path) -> None:
         site.call("POST", "/v1/push/knot/resume").raise_for_status()
         wait_until(lambda: site.knot.ask("www.example.org") == ["127.0.0.2"], "the failover is pushed")
         site.call("PUT", "/v1/zones/example.net", {"nameservers": ["ns1.example.test"]}).raise_for_status()
-        wait_until(lambda: "acme.issued" in node.log(), "the node has a certificate", 180)
+        wait_until(lambda: "acme.issued" in node.log(), "the node has a certificate")
         assert site.list_modules() - before == set()

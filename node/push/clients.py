@@ -41,6 +41,8 @@ class ThreadedClient:
         self.can_fence = client.can_fence
         self.batch_max = client.batch_max
         self.open_ttl = client.open_ttl
+        self.ttl_max = client.ttl_max
+        self.pacer = client.pacer
 
     def close(self) -> None:
         self._client.close()

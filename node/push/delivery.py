@@ -17,35 +17,28 @@ C, make it A and C" (rules 1 and 4), and read www again (6).
 import itertools
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
 from dataclasses import dataclass, field
-from functools import partial
 from operator import itemgetter
 from typing import Literal, NamedTuple, Protocol
 
 import msgspec
 
-from node.push.desired_rrsets import RRSETS_MAX, DesiredRRset, Key, ZonePlan, desired_rrsets, too_large
+from node.push.desired_rrsets import DesiredRRset, Key, ZonePlan
 from node.push.errors import PushError
+from node.push.pacing import Pacer, Request
 from node.state.former_records import rrset_losses
-from node.state.model.command_types import Target
-from node.state.state import State, count_publishers, iter_publishers
-from node.util.threads import run_in_own_thread
 from node.zone.name import BadName, Name, from_labels, iter_ancestors, iter_labels, to_text
 from node.zone.rrset import (
-    AAAA,
     ANY,
     CNAME,
     DNAME,
     NS,
     TXT,
-    A,
     RRset,
     lowercase_names,
     make_rrset,
     type_to_text,
 )
-from node.zone.zone import Zone
 
 Own = Literal["addresses", "name"]
 """What the cluster owns in an RRset of the target: only its own records, or all (rule 1)."""
@@ -53,7 +46,7 @@ Own = Literal["addresses", "name"]
 TTL_OPEN = -1
 """This TTL means that the server chooses it."""
 
-_SINGLE = (CNAME, DNAME)
+SINGLE_TYPES = (CNAME, DNAME)
 """Types with only one record at a name, so ours replaces that of another writer."""
 _SENTINEL_LABEL = b"_quorumdns"
 _SENTINEL_TTL = 60
@@ -113,7 +106,7 @@ class PushReplacement(msgspec.Struct, frozen=True):
 def replacement(desired: DesiredRRset, present: RRset | None, own: Own) -> PushReplacement | None:
     """Return the replacement that makes the present RRset match the desired one, or None if it does."""
     present_rdatas = present.rdatas if present is not None else ()
-    foreign = _foreign(desired, present_rdatas, own)
+    foreign = find_foreign_rdatas(desired, present_rdatas, own)
     wanted = make_rrset(desired.name, desired.type, desired.ttl, [*desired.rdatas, *foreign])
     if not desired.rdatas and present is not None:
         wanted = msgspec.structs.replace(wanted, ttl=present.ttl)  # the remaining records belong to others
@@ -122,9 +115,11 @@ def replacement(desired: DesiredRRset, present: RRset | None, own: Own) -> PushR
     return PushReplacement(desired.name, desired.type, present, wanted if wanted.rdatas else None)
 
 
-def _foreign(desired: DesiredRRset, present_rdatas: tuple[bytes, ...], own: Own) -> tuple[bytes, ...]:
+def find_foreign_rdatas(
+    desired: DesiredRRset, present_rdatas: tuple[bytes, ...], own: Own
+) -> tuple[bytes, ...]:
     """Return the records of other writers that must stay in the RRset (rule 1)."""
-    if own == "name" or (desired.type in _SINGLE and desired.rdatas):
+    if own == "name" or (desired.type in SINGLE_TYPES and desired.rdatas):
         return ()
     return tuple(
         rdata for rdata in present_rdatas if rdata not in desired.owned and rdata not in desired.rdatas
@@ -133,7 +128,7 @@ def _foreign(desired: DesiredRRset, present_rdatas: tuple[bytes, ...], own: Own)
 
 def are_same_records(left: RRset | None, right: RRset | None) -> bool:
     """Return whether the rdatas are equal; a server may choose its own TTL."""
-    return (left.rdatas if left else ()) == (right.rdatas if right else ())
+    return _rdatas(left) == _rdatas(right)
 
 
 class PushClient(Protocol):
@@ -145,9 +140,12 @@ class PushClient(Protocol):
     """Maximum number of RRsets for ``replace``, which changes all or none of them."""
     open_ttl: int
     """The seconds that ``TTL_OPEN`` stands for, as far as they are known."""
+    ttl_max: int
+    """The highest TTL that the server accepts, in seconds."""
+    pacer: Pacer
 
     def close(self) -> None:
-        """Close connections."""
+        """Close connections, and forget what may change by the next attempt. The client stays usable."""
 
     async def minimum_ttl(self, zone: Name) -> int:
         """Return the lowest TTL that the server accepts, in seconds."""
@@ -195,12 +193,14 @@ async def deliver(
     check_current: CheckCurrent,
     suspects: Suspects | None = None,
     former: FormerTtls | None = None,
+    result: DeliveryResult | None = None,
 ) -> DeliveryResult:
     """Make the server's zone hold the desired RRsets, except records that it refuses.
 
     ``suspects`` has the records that the server has refused before. They are sent last, one by one, and this
     function updates the dictionary. It also adds the records that it replaces to ``former``. It does so before
-    it sends a change, because the server may make the change even if its response is lost.
+    it sends a change, because the server may make the change even if its response is lost. A caller that
+    passes the ``result`` learns what was replaced before an error or a cancellation.
 
     ``check_current`` is awaited before each message that changes something. Raises ``PushError`` if that check
     fails, and for errors of the whole zone or server. Errors of single RRsets are in the result.
@@ -209,18 +209,19 @@ async def deliver(
         raise PushError("permanent", "fence", "this kind of target cannot be fenced; set fence = false")
 
     zone = zone_plan.zone
-    rrsets = await _normalize(client, zone_plan)
-    sender = _Sender(client, zone, options, check_current, {} if suspects is None else suspects)
-    result = DeliveryResult()
+    rrsets = await normalize_rrsets(client, zone_plan)
+    result = result or DeliveryResult()
+    sender = _Sender(
+        client, zone, options, check_current, {} if suspects is None else suspects, result.replaced
+    )
     for attempt in range(1, READINGS_MAX + 1):
-        present = await _read(client, zone, rrsets, options, result.failed)
-        due = _replacements(zone, rrsets, present, options, result.failed)
+        present = await read_present(client, zone, rrsets, options, result.failed)
+        due = find_replacements(zone, rrsets, present, options, result.failed)
         if former is not None:
             for change in _without_sentinel(due, zone, options):
                 _note_former(former, zone, change, client.open_ttl)
 
         accepted, refused = await sender.send(due, present, is_last=attempt == READINGS_MAX)
-        result.replaced += accepted
         result.failed |= await _read_back(client, zone, accepted)
 
         conflicts = {}
@@ -261,48 +262,6 @@ def _contended_error(key: Key, error: PushError) -> PushError:
     return PushError("retryable", "contended", text, scope="records")
 
 
-class Comparison(NamedTuple):
-    """The result of comparing a target with its desired records. Each item comes with its zone."""
-
-    changes: list[tuple[Name, PushReplacement]]
-    """The replacements that a delivery would make or could not make."""
-    other_addresses: list[tuple[Name, RRset]]
-    """The addresses of other writers at the names of services and ALIAS records. A delivery leaves them there."""
-
-
-async def _compare_zone(client: PushClient, zone_plan: ZonePlan, own: Own, names: Iterable[Name]) -> Comparison:
-    """Compare one zone, whose services and ALIAS records have these names. Raises ``PushError``."""
-    zone = zone_plan.zone
-    rrsets = await _normalize(client, zone_plan)
-    planned = {desired.key: desired for desired in rrsets}
-    # The plan lacks an address family that a service does not use, but clients get such addresses, too.
-    address_keys = sorted(itertools.product(names, (A, AAAA)))
-    unplanned = [DesiredRRset(*key, 0, ()) for key in address_keys if key not in planned]
-
-    options = DeliveryOptions(0, own)
-    failed: dict[Key, PushError] = {}
-    present = await _read(client, zone, (*rrsets, *unplanned), options, failed)
-    due = _replacements(zone, rrsets, present, options, failed)
-
-    other_addresses = []
-    for key in address_keys:
-        if rrset := present.get(key):
-            foreign = _foreign(planned[key], rrset.rdatas, own) if key in planned else rrset.rdatas
-            if foreign:
-                other_addresses.append((zone, msgspec.structs.replace(rrset, rdatas=foreign)))
-
-    blocked = []
-    for desired in rrsets:
-        if desired.key in failed:
-            wanted = make_rrset(desired.name, desired.type, desired.ttl, desired.rdatas)
-            blocked.append(
-                PushReplacement(
-                    desired.name, desired.type, before=None, after=wanted, problem=str(failed[desired.key])
-                )
-            )
-    return Comparison([(zone, change) for change in (*due, *blocked)], other_addresses)
-
-
 Batch = list[list[PushReplacement]]
 """The replacements of one message, in groups that must not be split."""
 
@@ -317,7 +276,9 @@ class _Sender:
         options: DeliveryOptions,
         check_current: CheckCurrent,
         suspects: Suspects,
+        replaced: list[PushReplacement],
     ) -> None:
+        self._replaced = replaced
         self._client = client
         self._zone = zone
         self._options = options
@@ -346,16 +307,21 @@ class _Sender:
 
             fence = [_sentinel_replacement(self._zone, present, self._options)] if self._options.fence else []
             changes = [*itertools.chain.from_iterable(batch), *fence]
+            # The wait comes first, because the check holds only for a moment.
+            await self._client.pacer.wait(Request(self._zone, is_write=True))
             await self._check_current()
             try:
-                await self._client.replace(self._zone, changes)
+                with self._client.pacer.sending():
+                    await self._client.replace(self._zone, changes)
             except PushError as error:
                 if error.scope != "records" and error.kind != "conflict":
                     raise
                 if error.kind == "conflict" and not is_last:
                     refused += [(change, error) for change in changes]
                 elif len(batch) > 1:  # the server does not say which record it refuses, so try each half
-                    waiting += (batch[: len(batch) // 2], batch[len(batch) // 2 :])
+                    halves = batch[: len(batch) // 2], batch[len(batch) // 2 :]
+                    # Find one refused record at once, or a rate could end each delivery before it has learned anything.
+                    waiting = deque((*waiting, *halves) if refusals else (*halves, *waiting))
                 else:
                     suspects = self._suspect(batch[0] if batch else changes, error)
                     refused += [(change, error) for change in suspects]
@@ -367,6 +333,7 @@ class _Sender:
         return accepted, refused
 
     def _note_accepted(self, changes: list[PushReplacement], present: dict[Key, RRset]) -> None:
+        self._replaced += changes
         for change in changes:
             self._suspects.pop(change.key, None)
             present.pop(change.key, None)
@@ -387,7 +354,9 @@ class _Sender:
         limit = self._client.batch_max - (1 if self._options.fence else 0)
         size = limit  # as if a message were full, so that the first group begins one
 
-        for group in _groups(_without_sentinel(due, self._zone, self._options)):
+        # A failover must not wait behind thousands of new records, and a removal makes room in a full account.
+        groups = _groups(_without_sentinel(due, self._zone, self._options))
+        for group in sorted(groups, key=_withdraws_records, reverse=True):
             position = min((positions[change.key] for change in group if change.key in positions), default=None)
             if position is not None:
                 previously_refused.append((position, [group]))
@@ -413,12 +382,20 @@ def _groups(due: Iterable[PushReplacement]) -> Iterator[list[PushReplacement]]:
     for _, group in itertools.groupby(due, key=lambda change: change.name):
         changes = list(group)
         if any(change.type == CNAME for change in changes):
-            yield changes
+            yield sorted(changes, key=lambda change: change.after is not None)  # the removals come first
         else:
             yield from ([change] for change in changes)
 
 
-async def _read(
+def _withdraws_records(group: Iterable[PushReplacement]) -> bool:
+    return any(_rdatas(change.before) - _rdatas(change.after) for change in group)
+
+
+def _rdatas(rrset: RRset | None) -> set[bytes]:
+    return set(rrset.rdatas if rrset else ())
+
+
+async def read_present(
     client: PushClient,
     zone: Name,
     rrsets: tuple[DesiredRRset, ...],
@@ -440,7 +417,7 @@ async def _read(
     return present
 
 
-def _replacements(
+def find_replacements(
     zone: Name,
     rrsets: tuple[DesiredRRset, ...],
     present: Mapping[Key, RRset],
@@ -451,8 +428,12 @@ def _replacements(
     due: dict[Key, PushReplacement] = {}
     own_cnames = {desired.name: desired for desired in rrsets if desired.type == CNAME}
     cuts = _find_foreign_cuts(zone, rrsets, present)
+    fence_keys = itertools.product([sentinel_name(zone)], (TXT, CNAME)) if options.fence else ()
+    reserved = set(fence_keys)
     for desired in rrsets:
-        if desired.key in failed:
+        if desired.key in reserved and desired.rdatas:
+            failed[desired.key] = _sentinel_in_the_way(desired)
+        if desired.key in failed or desired.key in reserved:
             continue
         if cut := _find_hiding_cut(desired, cuts):
             failed[desired.key] = _cut_in_the_way(desired, *cut)
@@ -586,11 +567,16 @@ def _check_sentinel(zone: Name, present: Mapping[Key, RRset], options: DeliveryO
         )
 
 
+def _sentinel_in_the_way(desired: DesiredRRset) -> PushError:
+    text = f"the fence has its TXT record at {to_text(desired.name)}; use another name, or set fence = false"
+    return PushError("permanent", "fence", text, scope="records")
+
+
 def _without_sentinel(
     due: Iterable[PushReplacement], zone: Name, options: DeliveryOptions
 ) -> list[PushReplacement]:
-    fence = sentinel_name(zone) if options.fence else None
-    return [change for change in due if change.name != fence]
+    fence = (sentinel_name(zone), TXT) if options.fence else None
+    return [change for change in due if change.key != fence]
 
 
 def _sentinel_replacement(
@@ -600,13 +586,13 @@ def _sentinel_replacement(
     return PushReplacement(name, TXT, present.get((name, TXT)), sentinel(name, options.plan))
 
 
-async def _normalize(client: PushClient, zone_plan: ZonePlan) -> tuple[DesiredRRset, ...]:
+async def normalize_rrsets(client: PushClient, zone_plan: ZonePlan) -> tuple[DesiredRRset, ...]:
     """Return the desired RRsets in the form in which the server shows them."""
     ttl_min = await client.minimum_ttl(zone_plan.zone)
     return tuple(
         msgspec.structs.replace(
             desired,
-            ttl=max(desired.ttl, ttl_min),
+            ttl=min(max(desired.ttl, ttl_min), client.ttl_max),
             rdatas=_lowered(desired.type, desired.rdatas),
             owned=_lowered(desired.type, desired.owned),
         )
@@ -616,83 +602,3 @@ async def _normalize(client: PushClient, zone_plan: ZonePlan) -> tuple[DesiredRR
 
 def _lowered(type_: int, rdatas: Iterable[bytes]) -> tuple[bytes, ...]:
     return tuple(sorted({lowercase_names(type_, rdata) for rdata in rdatas}))
-
-
-_LARGE = 200
-"""Number of RRsets and services above which the plan is computed in a thread."""
-
-
-@contextmanager
-def collect_zone_errors(failed: dict[RecordKey, PushError], zone: Name) -> Iterator[None]:
-    """Add errors of one zone to ``failed`` so that other zones continue."""
-    try:
-        yield
-    except PushError as error:
-        if error.scope == "target":
-            raise
-        failed[whole_zone(zone)] = error
-
-
-async def compare(client: PushClient, state: State, target: Target) -> Comparison:
-    """Compare all zones of a target with their desired records. Raises ``PushError``."""
-    names: dict[Name, list[Name]] = {}
-    for fqdn, publisher in iter_publishers(state):
-        names.setdefault(publisher.zone, []).append(fqdn)
-
-    changes: list[tuple[Name, PushReplacement]] = []
-    other_addresses: list[tuple[Name, RRset]] = []
-    failed = find_size_errors(state, target)
-    zone_plans = await plan_zones(state, target, 0)
-    for zone_plan in zone_plans:
-        with collect_zone_errors(failed, zone_plan.zone):
-            comparison = await _compare_zone(client, zone_plan, target.ownership, names.get(zone_plan.zone, ()))
-            changes += comparison.changes
-            other_addresses += comparison.other_addresses
-
-    if not failed and not any(zone_plan.rrsets for zone_plan in zone_plans):
-        await _check_reachable(client, state, target)
-    if failed and not changes:
-        raise next(iter(failed.values()))
-    changes += [
-        (key.zone, PushReplacement(name=key.zone, type=WHOLE_ZONE, before=None, after=None, problem=str(error)))
-        for key, error in failed.items()
-    ]
-    return Comparison(changes, other_addresses)
-
-
-async def _check_reachable(client: PushClient, state: State, target: Target) -> None:
-    """Read from one zone, so that a dead server does not pass for one without differences. Raises ``PushError``."""
-    zones = target.zones or sorted(state.zones)
-    if not zones:
-        raise PushError("permanent", "no-zone", "there are no zones to compare; create one first")
-    zone = zones[0]
-    try:
-        if await client.serial(zone) is None:  # most APIs have no serial, and return None without a request
-            await client.read(zone, {(zone, A)})
-    except PushError as error:
-        # A target without a list of zones need not have this one. Its refusal shows that it is reachable.
-        if error.scope == "target" or target.zones:
-            raise
-
-
-async def plan_zones(
-    state: State, target: Target, since: int, again: Collection[Name] = ()
-) -> tuple[ZonePlan, ...]:
-    """Return the desired RRsets by zone; large states are processed in a thread."""
-    size = sum(zone.rrset_count for zone in state.zones.values()) if target.records == "all" else 0
-    if size + count_publishers(state) > _LARGE:
-        return await run_in_own_thread(target.name, partial(desired_rrsets, state, target, since, again))
-    return desired_rrsets(state, target, since, again)
-
-
-def find_size_errors(state: State, target: Target) -> dict[RecordKey, PushError]:
-    """Return an error for each zone with more RRsets than can be pushed."""
-    return {whole_zone(zone): _too_large_error(state.zones[zone]) for zone in too_large(state, target)}
-
-
-def _too_large_error(zone: Zone) -> PushError:
-    text = (
-        f"the zone has {zone.rrset_count} RRsets, but at most {RRSETS_MAX} can be pushed; "
-        "use a zone transfer instead"
-    )
-    return PushError("permanent", "too-many", text, scope="zone")

@@ -86,6 +86,11 @@ def change_indexes(state: State, target: Target) -> list[tuple[Name, int]]:
     return indexes
 
 
+def latest_zone_changes(state: State, target: Target) -> dict[Name, int]:
+    """Return the log index of the latest change in each of the target's zones, sorted by zone."""
+    return dict(sorted(change_indexes(state, target)))
+
+
 def publisher_change_index(publisher: Publisher) -> int:
     """Return the log index of the latest change that may affect the RRsets of a service or ALIAS."""
     endpoints = publisher.endpoints if isinstance(publisher, ServiceState) else ()
@@ -106,15 +111,22 @@ def too_large(state: State, target: Target) -> tuple[Name, ...]:
 
 
 def desired_rrsets(
-    state: State, target: Target, since: int = 0, again: Collection[Name] = ()
+    state: State, target: Target, since: int = 0, again: Collection[Name] = (), zones: Collection[Name] = ()
 ) -> tuple[ZonePlan, ...]:
     """Return the desired RRsets by zone; with ``since``, at least those that have changed since that plan.
 
-    ``again`` are names whose RRsets are always included. Zones that are too large are left out.
+    ``again`` are names whose RRsets are always included. With ``zones``, the other zones are left out, and so are
+    always those that are too large.
     """
+
+    def is_wanted(zone: Name) -> bool:
+        return not zones or zone in zones
+
     removed: _RemovedRdatas = {}
     names = set(again)
     for record in state.deliveries.get(target.name, Delivery()).removed_records:
+        if not is_wanted(record.zone):
+            continue
         if record.index:  # the records of a deleted zone have the index 0, and stay on the target
             removed.setdefault(record.zone, {}).setdefault((record.name, record.type), set()).add(record.rdata)
         if record.index > since:
@@ -122,10 +134,11 @@ def desired_rrsets(
 
     rrsets = _rrsets_after_removal(state, target, removed, names)
     for zone in _whole_zones(state, target):  # rule 3
-        if zone.rrset_count <= RRSETS_MAX:
+        if is_wanted(zone.name) and zone.rrset_count <= RRSETS_MAX:
             rrsets.setdefault(zone.name, {}).update(_zone_rrsets(state, target, zone, since, names))
     for publisher in _publishers(state, target):  # rule 4
-        if publisher_change_index(publisher) > since or publisher.definition.fqdn in names:
+        is_due = publisher_change_index(publisher) > since or publisher.definition.fqdn in names
+        if is_due and is_wanted(publisher.zone):
             published = {desired.key: desired for desired in _publisher_rrsets(publisher, target)}
             rrsets.setdefault(publisher.zone, {}).update(published)
 

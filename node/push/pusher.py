@@ -7,43 +7,34 @@ the target should be up to date already, so that the attempt only looks for some
 1. The assigned node pushes. The State determines which one that is; see ``node.push.schedule``.
 2. Before it sends, a node confirms by a linearizable read that it belongs to the majority, and that no other node has
    pushed newer records. So an isolated or slow node does not push an old state.
-3. An attempt reads only the RRsets that changed since the last one, unless there is a reason to doubt the others.
-4. A zone that fails does not stop the others. The attempt fails if all zones do, or the server itself.
-5. The result is reported in the log. A report that is lost is repeated.
+3. An attempt sends the changes first, and then works in the background; see ``node.push.attempt``. It fails if all
+   zones do, or the server itself.
+4. The result is reported in the log. A report that is lost is repeated.
+5. A push that takes long repeats the last report now and then. That keeps the other nodes from pushing, too.
 
-For example, an address of www is withdrawn. The assigned node (rule 1) confirms its majority (2), finds the target's
-serials unchanged, and so reads and replaces only www (3). Its report (5) tells the other nodes that nothing is due.
+For example, an address of www is withdrawn. The assigned node (rule 1) confirms its majority (2), and reads and
+replaces only www (3). Its report (4) tells the other nodes that nothing is due.
 """
 
 import asyncio
 import contextlib
+import dataclasses
 import random
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection
 from itertools import islice
 
 import msgspec
 import structlog
 
+from node.push.attempt import Attempt
 from node.push.clients import create_threaded_client, credential
-from node.push.delivery import (
-    FORMER_MAX,
-    WHOLE_ZONE,
-    CheckCurrent,
-    Comparison,
-    DeliveryOptions,
-    PushClient,
-    PushReplacement,
-    RecordKey,
-    collect_zone_errors,
-    compare,
-    deliver,
-    find_size_errors,
-    plan_zones,
-    whole_zone,
-)
-from node.push.desired_rrsets import ZonePlan, latest_change_index, zones_of
+from node.push.comparison import Comparison, compare
+from node.push.delivery import FORMER_MAX, CheckCurrent, PushClient
+from node.push.desired_rrsets import latest_change_index, zones_of
 from node.push.errors import PushError
+from node.push.pacing import now
 from node.push.schedule import (
+    SIGN_EVERY_S,
     TargetSchedule,
     back_off_s,
     failures_of,
@@ -53,15 +44,13 @@ from node.push.schedule import (
     verify_every_s,
 )
 from node.push.settings import PusherSettings
-from node.push.write_proofs import iter_failover_keys
 from node.state.apply.push_targets import FAILURES_MAX, NAMES_MAX, TARGET, PushProgress
 from node.state.model.command import Command
 from node.state.model.command_types import PushedOver, RecordFailure, ReportPush, Target
-from node.state.state import Accepted, Delivery, Refused, State, find_publisher
+from node.state.state import Accepted, Delivery, Refused, State
 from node.state.texts.problems import failure_text
 from node.util.tasks import start_task
 from node.util.text import pluralize
-from node.zone.name import Name
 from raft.proposal import Committed, Outcome
 
 logger = structlog.get_logger()
@@ -71,6 +60,8 @@ CreateClient = Callable[[Target, PusherSettings], PushClient]
 
 _POLL_S = 1.0
 """Maximum seconds between two steps: the reachability of nodes changes without a log entry."""
+_WATCH_S = 0.05
+"""Seconds between two looks at a running attempt, and so the time that background work may add to a failover."""
 _FIRST_VERIFY_S = 2.0
 _NO_DELIVERY = Delivery()
 CURRENT_FOR_S = 1.0
@@ -80,8 +71,8 @@ CURRENT_FOR_S = 1.0
 class Pusher:
     """Makes all targets hold the records of the newest State.
 
-    Call its methods in the main event loop, except for ``diff``, ``progress`` and ``find_pushers``. A failed
-    push raises nothing to the caller: the pusher reports it in the log and tries again.
+    Call its methods in the main event loop, unless they say otherwise. A failed push raises nothing to the
+    caller: the pusher reports it in the log and tries again.
     """
 
     def __init__(
@@ -117,6 +108,7 @@ class Pusher:
         self._schedules: dict[str, TargetSchedule] = {}
         self._wakes: dict[str, asyncio.Event] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._running_attempts: dict[str, asyncio.Future[None]] = {}
         self._running = False
         self._loop: asyncio.AbstractEventLoop | None = None
 
@@ -158,10 +150,13 @@ class Pusher:
         before = self._settings
         self._settings = settings
         for name, schedule in self._schedules.items():
-            has_new_secret = credential(schedule.target, before) != credential(schedule.target, settings)
-            if schedule.problem is not None or has_new_secret:
-                schedule.reset()
-                self._wakes[name].set()
+            # A running attempt still has the old secret, so its results are doubted only after it has ended.
+            if credential(schedule.target, before) != credential(schedule.target, settings):
+                schedule.has_new_secret = True
+            elif schedule.problem is not None:
+                schedule.clear_backoff()
+                schedule.rest_until = 0.0
+            self._wakes[name].set()
 
     async def diff(self, target: str) -> Comparison:
         """Compare a target with its desired records. The result is empty for an unknown target.
@@ -173,12 +168,9 @@ class Pusher:
         if definition is None:
             return Comparison([], [])
         async with self._diff_slots:
-            try:
-                async with asyncio.timeout(self._settings.attempt_s):
-                    with contextlib.closing(self._create_client(definition, self._settings)) as client:
-                        return await compare(client, self._state(), definition)
-            except TimeoutError:
-                raise PushError("retryable", "deadline", self._timeout_text()) from None
+            with contextlib.closing(self._create_client(definition, self._settings)) as client:
+                client.pacer.is_background = True
+                return await compare(client, self._state(), definition, self._settings.attempt_s)
 
     def progress(self) -> tuple[PushProgress, ...]:
         """Return for each target the log index that it should have, and the seconds that it is behind.
@@ -186,15 +178,23 @@ class Pusher:
         Any thread may call it.
         """
         state = self._state()
-        now = 0.0 if self._loop is None else self._loop.time()
         pushers = self.find_pushers()
         rows = []
         for name, stored in sorted(state.targets.items()):
-            schedule = self._schedules.get(name)
-            since = None if schedule is None else schedule.behind_since
             goal = desired_index(state, stored.spec)
-            rows.append(PushProgress(name, goal, 0.0 if since is None else max(0.0, now - since), pushers))
+            rows.append(PushProgress(name, goal, self.find_behind_s(name), pushers))
         return tuple(rows)
+
+    def find_behind_s(self, target: str) -> float:
+        """Return the seconds for which the target has lacked a change without any delivery. Any thread may call it."""
+        schedule = self._schedules.get(target)
+        since = None if schedule is None else schedule.behind_since
+        if schedule is None or since is None or self._loop is None:
+            return 0.0
+        # The schedule learns of a delivery only between two attempts.
+        if schedule.delivered != self._state().deliveries.get(target, _NO_DELIVERY).applied_index:
+            return 0.0
+        return max(0.0, self._loop.time() - since)
 
     def find_pushers(self) -> tuple[str, ...]:
         """Return the members that can push, as far as this node knows. Any thread may call it."""
@@ -206,19 +206,30 @@ class Pusher:
 
     def _add_target(self, target: Target) -> None:
         """Start the target's task, or restart it if the definition changed."""
-        schedule = self._schedules.get(target.name)
-        if schedule is not None:
-            if schedule.target == target:
+        former = self._schedules.get(target.name)
+        if former is not None:
+            if former.target == target:
                 return
             self._remove_target(target.name)
-        first_at = _now() + _FIRST_VERIFY_S * self._random()
-        self._schedules[target.name] = TargetSchedule(target, next_verify_at=first_at, next_serial_at=first_at)
+
+        if former is not None and msgspec.structs.replace(former.target, zones=target.zones) == target:
+            # One more domain must not cost the requests for hundreds.
+            kept = {zone: progress for zone, progress in former.zones.items() if target.covers(zone)}
+            schedule = dataclasses.replace(former, target=target, zones=kept)
+            schedule.clear_backoff()
+        else:
+            first_at = now() + _FIRST_VERIFY_S * self._random()
+            defined_index = TARGET.index_of(self._state(), target.name)
+            schedule = TargetSchedule(target, node=self._node, defined_index=defined_index, rest_until=first_at)
+        self._schedules[target.name] = schedule
         self._wakes[target.name] = asyncio.Event()
         self._tasks[target.name] = start_task(self._run_target(target.name), f"pushes to {target.name}")
 
     def _remove_target(self, name: str) -> None:
         del self._schedules[name], self._wakes[name]
         self._tasks.pop(name).cancel()
+        if running := self._running_attempts.pop(name, None):
+            running.cancel()  # at once, or it could still send a message with the former settings
 
     async def _run_target(self, name: str) -> None:
         schedule = self._schedules[name]
@@ -238,13 +249,21 @@ class Pusher:
 
     async def _step(self, schedule: TargetSchedule) -> float:
         """Run the next step if it is due on this node (rule 1); return the seconds to wait otherwise."""
-        now = _now()
+        if schedule.has_new_secret:
+            schedule.client = None
+        if schedule.has_new_secret or schedule.refresh:
+            schedule.reset()
+            schedule.is_refreshing |= schedule.refresh
+            schedule.has_new_secret = False
+            schedule.refresh = False
+
+        moment = now()
         reachable = None if self._reachable is None else self._reachable()
-        action, at = next_step(schedule, self._state(), self._node, reachable, self._settings, now)
+        action, at = next_step(schedule, self._state(), self._node, reachable, self._settings, moment)
         if action == "none":
             return _POLL_S
-        if at > now:
-            return min(at - now, _POLL_S)
+        if at > moment:
+            return min(at - moment, _POLL_S)
 
         if action == "report":
             await self._report_success(schedule, "delivered earlier")
@@ -255,77 +274,114 @@ class Pusher:
     # --- attempts ---------------------------------------------------------------------------------
 
     async def _attempt(self, schedule: TargetSchedule, *, verifying: bool) -> None:
-        started = _now()
-        if schedule.refresh:
-            schedule.reset()
-        schedule.next_serial_at = started + self._settings.serial_every_s * self._jitter()
-
+        started = now()
+        attempt: Attempt | None = None
         failure: PushError | None = None
-        replaced = 0
+        plan = latest_change_index(self._state(), schedule.target)
         try:
-            async with self._attempt_slots, asyncio.timeout(self._settings.attempt_s):
-                with contextlib.closing(self._create_client(schedule.target, self._settings)) as client:
-                    replaced = await self._synchronize(schedule, client, verifying=verifying)
-        except TimeoutError:
-            failure = PushError("retryable", "deadline", self._timeout_text())
+            async with contextlib.AsyncExitStack() as slot:
+                await slot.enter_async_context(self._attempt_slots)
+                client = schedule.client or self._create_client(schedule.target, self._settings)
+                schedule.client = client
+                check_current = self._make_current_check(schedule)
+                await check_current()
+                next_reading_at = now() + verify_every_s(schedule, self._settings) * self._jitter()
+                attempt = Attempt(schedule, client, self._state(), next_reading_at, verifying=verifying)
+                with contextlib.closing(client):
+                    await self._run(schedule, attempt, check_current, slot)
+            attempt.raise_if_all_zones_failed()
         except PushError as error:
             failure = error
 
-        took_s = _now() - started
-        if failure is None or failure.kind != "cut-off":
-            self._on_attempt(schedule.target.name, failure is None, took_s)
-        if failure is None:
-            await self._succeeded(schedule, replaced, took_s, verifying=verifying)
-        else:
-            await self._failed(schedule, failure, verifying=verifying)
+        if attempt is not None:
+            self._rest(schedule, attempt, has_failed=failure is not None)
+        took_s = now() - started
+        if failure is not None:
+            if failure.kind != "cut-off":
+                self._on_attempt(schedule.target.name, False, took_s)
+            await self._failed(schedule, failure, plan, attempt)
+        elif attempt is not None and attempt.has_result:
+            self._on_attempt(schedule.target.name, True, took_s)
+            await self._succeeded(schedule, attempt, took_s)
 
-    async def _synchronize(self, schedule: TargetSchedule, client: PushClient, *, verifying: bool) -> int:
-        """Make the target hold the records of the newest State; return the number of replaced RRsets.
-
-        Raises ``PushError`` if no zone of the target can be changed (rule 4).
-        """
-        check_current = self._make_current_check(schedule)
-        await check_current()
-        # Forget the last message only after that check. A node that is cut off has yet to learn of newer pushes,
-        # and ``next_step`` then needs ``sent_plan`` to see that our message may have overwritten one of them.
-        schedule.sent_plan = None
-
-        target = schedule.target
-        attempt = _Attempt(schedule, client, self._state(), verifying=verifying)
+    async def _run(
+        self,
+        schedule: TargetSchedule,
+        attempt: Attempt,
+        check_current: CheckCurrent,
+        slot: contextlib.AsyncExitStack,
+    ) -> None:
+        """Run the attempt until it ends, is stuck, or gives way to a newer change. Raises ``PushError``."""
+        name = schedule.target.name
 
         async def check_before_sending() -> None:  # rule 2
             await check_current()
-            if self._state().deliveries.get(target.name, _NO_DELIVERY).applied_index > attempt.plan:
+            if self._state().deliveries.get(name, _NO_DELIVERY).applied_index > attempt.plan:
                 raise PushError("cut-off", "overtaken", "another node has pushed newer records in the meantime")
-            schedule.sent_plan = attempt.plan
 
-        def is_change_due() -> bool:
-            return latest_change_index(self._state(), target) > attempt.plan
+        if now() >= schedule.next_serial_at:
+            schedule.next_serial_at = now() + self._settings.serial_every_s * self._jitter()
+        running = asyncio.ensure_future(attempt.run(check_before_sending))
+        self._running_attempts[name] = running
+        try:
+            await self._watch(schedule, attempt, running, slot)
+        finally:
+            running.cancel()
+            await asyncio.wait([running])
+            self._collect_zones(schedule)
 
-        await attempt.read_serials()
-        zone_plans = await attempt.choose_rrsets()
-        for zone_plan in zone_plans:
-            await attempt.deliver_zone(zone_plan, check_before_sending)
+    async def _watch(
+        self,
+        schedule: TargetSchedule,
+        attempt: Attempt,
+        running: asyncio.Future[None],
+        slot: contextlib.AsyncExitStack,
+    ) -> None:
+        started = now()
+        seen_state = None
+        is_change_due = False
+        while True:
+            await asyncio.wait([running], timeout=_WATCH_S)
+            if running.done():
+                return running.result()
 
-        # Test whether the target would accept a failover; see ``node.push.write_proofs``. This comes last, so
-        # that it delays no real failover. If both a change and a proof of an RRset fail, we keep the error of
-        # the change, which says more.
-        await attempt.look_ahead(zone_plans)
-        refusals = await schedule.proofs.run(client, is_change_due)
-        failed = refusals | attempt.failed
-        if attempt.zones and all(whole_zone(zone) in failed for zone in attempt.zones):
-            raise failed[whole_zone(attempt.zones[0])]
+            state = self._state()
+            if state is not seen_state:
+                seen_state = state
+                is_change_due = latest_change_index(state, schedule.target) > attempt.plan
+            is_asked = schedule.refresh or schedule.has_new_secret
+            if (is_change_due or is_asked) and attempt.can_give_way():
+                return attempt.note_interruption()
 
-        if attempt.reads_all:
-            schedule.next_verify_at = _now() + verify_every_s(schedule, self._settings) * self._jitter()
-        else:  # records that were not tried this time still count as refused
-            failed |= {key: error for key, error in schedule.failed.items() if key not in attempt.tried}
-        if attempt.retried or attempt.reads_all or failed != schedule.failed:
-            self._record_failures(schedule, failed)
+            active_until = attempt.pacer.active_until
+            if now() > max(started, active_until) + self._settings.attempt_s:
+                text = f"the attempt made no progress for {self._settings.attempt_s:g} s"
+                raise PushError("retryable", "deadline", text)
+            if active_until > now() + _POLL_S:  # the other targets must not wait for this provider
+                await slot.aclose()
+            if active_until > started:
+                await self._report_working(schedule, attempt)
 
-        schedule.verified = attempt.plan
-        schedule.serials = attempt.serials
-        return attempt.replaced_count
+    def _collect_zones(self, schedule: TargetSchedule) -> None:
+        """Store the records that the target refuses, and log the new ones."""
+        known = schedule.failed
+        schedule.collect_zones(self._settings, now())
+        for key in list(schedule.failed.keys() - known.keys())[:FAILURES_MAX]:
+            detail = failure_text(RecordFailure(*key, "", str(schedule.failed[key])))
+            logger.warning("push.record_failed", target=schedule.target.name, detail=detail)
+
+    def _rest(self, schedule: TargetSchedule, attempt: Attempt, *, has_failed: bool) -> None:
+        """Put off the next verifying for as long as the attempt's requests cost; see ``node.push.pacing``."""
+        state = self._state()
+        target = schedule.target
+        # Other targets at this provider may have the same account, and other nodes verify them.
+        sharers = sum(
+            (row.spec.kind, row.spec.url) == (target.kind, target.url) for row in state.targets.values()
+        )
+        count = attempt.count_verifying_requests()
+        if has_failed and schedule.failures:  # all nodes repeat a failed attempt
+            count = attempt.count_requests() * len(state.voter_names)
+        schedule.rest_until = max(schedule.rest_until, now() + count * sharers * attempt.pacer.spacing_s)
 
     def _make_current_check(self, schedule: TargetSchedule) -> CheckCurrent:
         """Return a check that raises ``PushError`` if this node may not send to the target now (rule 2)."""
@@ -333,7 +389,7 @@ class Pusher:
 
         async def check_current() -> None:
             nonlocal asked_at
-            begun = _now()
+            begun = now()
             name = schedule.target.name
             if begun >= asked_at + CURRENT_FOR_S:
                 if not await self._is_current():
@@ -345,35 +401,41 @@ class Pusher:
 
         return check_current
 
-    async def _succeeded(
-        self, schedule: TargetSchedule, replaced: int, took_s: float, *, verifying: bool
-    ) -> None:
-        schedule.failures = 0
-        schedule.retry_at = 0.0
+    async def _succeeded(self, schedule: TargetSchedule, attempt: Attempt, took_s: float) -> None:
+        schedule.clear_backoff()
         schedule.problem = None
         name = schedule.target.name
-        plan = schedule.verified
+        delivery = self._state().deliveries.get(name, _NO_DELIVERY)
+        plan = attempt.delivered
+        if attempt.count_waiting_zones() and plan <= delivery.applied_index:
+            await self._report_working(schedule, attempt)
+            return
+
+        replaced = schedule.replaced_count
+        schedule.replaced_count = 0
+        schedule.is_refreshing = False
         if replaced:
-            schedule.sent_at = _now()
-            event = "push.repaired" if verifying else "push.sent"
+            schedule.sent_at = now()
+            event = "push.repaired" if attempt.is_verifying else "push.sent"
             logger.info(event, target=name, plan=plan, rrsets=replaced, took_ms=_ms(took_s))
 
-        delivery = self._state().deliveries.get(name, Delivery())
         if (replaced and schedule.former) or should_report_success(schedule, delivery, self._node, plan):
             schedule.unreported = plan
             rrsets = f"{pluralize(replaced, 'RRset')} replaced" if replaced else "nothing to replace"
             await self._report_success(schedule, f"{rrsets} in {_ms(took_s)} ms")
 
-    def _record_failures(self, schedule: TargetSchedule, failed: Mapping[RecordKey, PushError]) -> None:
-        """Store the records that the target refuses, and log the new ones."""
-        for key in list(failed.keys() - schedule.failed.keys())[:FAILURES_MAX]:
-            detail = failure_text(RecordFailure(*key, "", str(failed[key])))
-            logger.warning("push.record_failed", target=schedule.target.name, detail=detail)
-        schedule.set_failed(failed, self._settings, _now())
-
-    async def _failed(self, schedule: TargetSchedule, error: PushError, *, verifying: bool) -> None:
+    async def _failed(
+        self, schedule: TargetSchedule, error: PushError, plan: int, attempt: Attempt | None
+    ) -> None:
         """Schedule the next attempt, and report the failure if it is news to the cluster."""
         self._note_failure(schedule, error)
+        schedule.tried_plan = plan
+        step = None if attempt is None else attempt.step
+        if step is not None and step.is_background:
+            schedule.new_plan_at = now() + error.retry_after_s
+
+        verifying = schedule.behind_since is None and not schedule.is_refreshing
+        schedule.is_refreshing = False
         # While nothing is due, a lost packet or a quick restart is no news. The next attempt follows in half a second.
         is_glitch = verifying and error.kind == "retryable" and schedule.failures == 1
         if error.kind == "cut-off" or is_glitch:
@@ -384,26 +446,27 @@ class Pusher:
         # A later success of another node hides our failure in the status, although that node may be dead by
         # now. So we repeat our report, but rarely: the other node may just have a better route, and would
         # answer each of our reports with its own.
-        is_old = _now() >= schedule.reported_at + verify_every_s(schedule, self._settings)
+        is_old = now() >= schedule.reported_at + verify_every_s(schedule, self._settings)
         is_hidden = is_old and not delivery.has_latest_failed
         if schedule.reported_code != error.code or not delivery.has_failed(self._node) or is_hidden:
             logger.warning("push.failed", target=schedule.target.name, kind=error.kind, detail=str(error))
             plan = latest_change_index(state, schedule.target)
             if await self._report(schedule, plan, ok=False, detail=str(error)):
-                schedule.reported_code, schedule.reported_at = error.code, _now()
+                schedule.reported_code, schedule.reported_at = error.code, now()
 
     def _note_failure(self, schedule: TargetSchedule, error: PushError | None) -> float:
         """Store the error of a target, or None for a lost report; return the delay before the next attempt."""
         schedule.failures = min(schedule.failures + 1, 100)
         schedule.problem = error
         wait_s = back_off_s(schedule.failures, self._settings, self._random(), error)
-        schedule.retry_at = _now() + wait_s
+        schedule.retry_at = now() + wait_s
+        schedule.new_plan_at = schedule.retry_at
         return wait_s
 
     # --- reports ----------------------------------------------------------------------------------
 
     async def _report_success(self, schedule: TargetSchedule, detail: str) -> None:
-        """Report the delivered plan. It stays ``unreported`` until the log has the report (rule 5)."""
+        """Report the delivered plan. It stays ``unreported`` until the log has the report (rule 4)."""
         plan = schedule.unreported
         if plan is None:
             return
@@ -413,10 +476,34 @@ class Pusher:
             schedule.unreported = None
             schedule.reported_code = ""
             schedule.created_names = {}
-            schedule.failures = 0
-            schedule.retry_at = 0.0
+            schedule.clear_backoff()
         else:
             self._note_failure(schedule, None)
+
+    async def _report_working(self, schedule: TargetSchedule, attempt: Attempt) -> None:
+        """Repeat the last delivery in a report, if the target has been behind for a while (rule 5)."""
+        since = schedule.behind_since
+        if since is None or now() < max(since + self._settings.takeover_s / 2, schedule.next_sign_at):
+            return
+        # Each such report would end our failure in the status, only for the attempt to fail again.
+        if schedule.problem is not None and not attempt.has_compared:
+            return
+
+        schedule.next_sign_at = now() + SIGN_EVERY_S
+        delivery = self._state().deliveries.get(schedule.target.name, _NO_DELIVERY)
+        waiting = f"{attempt.count_waiting_zones()} of {pluralize(len(schedule.zones), 'zone')}"
+        pace = ", at the rate that the provider allows" if attempt.pacer.spacing_s else ""
+        report = ReportPush(
+            schedule.target.name,
+            self._node,
+            delivery.applied_index,
+            ok=True,
+            detail=f"still pushing {waiting}{pace}",
+            failures=delivery.failures,
+            failed=delivery.failed,
+            negative_ttls=delivery.negative_ttls,
+        )
+        await self._propose(report)
 
     async def _report(self, schedule: TargetSchedule, plan: int, ok: bool, detail: str) -> bool:
         """Propose the result of an attempt, and return whether the log has it.
@@ -443,132 +530,6 @@ class Pusher:
     def _jitter(self) -> float:
         """Return a factor between 0.9 and 1.1, so that the targets are not all read at the same moment."""
         return 0.9 + self._random() / 5
-
-    def _timeout_text(self) -> str:
-        return f"the attempt took longer than {self._settings.attempt_s:g} s"
-
-
-class _Attempt:
-    """The steps that bring one target to one State, and their results."""
-
-    def __init__(self, schedule: TargetSchedule, client: PushClient, state: State, *, verifying: bool) -> None:
-        self._schedule = schedule
-        self._target = schedule.target
-        self._client = client
-        self._state = state
-        self._verifying = verifying
-        self._started_at = _now()
-        self._delivery = state.deliveries.get(self._target.name, _NO_DELIVERY)
-
-        self.plan = latest_change_index(state, self._target)
-        self.zones = zones_of(state, self._target)
-        self.failed = find_size_errors(state, self._target)
-        self.serials: dict[Name, int | None] = {}
-        self.reads_all = False
-        self.retried: set[RecordKey] = set()
-        """Records that the target has refused before, and that are due again."""
-        self.tried: set[tuple[Name, Name, int]] = set()
-        """A plain tuple equals its ``RecordKey``, and is quicker to make for each RRset of a large zone."""
-        self.replaced_count = 0
-
-    async def read_serials(self) -> None:
-        for zone in self.zones:
-            with collect_zone_errors(self.failed, zone):
-                self.serials[zone] = await self._client.serial(zone)
-
-    async def choose_rrsets(self) -> tuple[ZonePlan, ...]:
-        """Return the RRsets to compare with the target (rule 3). Call it after ``read_serials``."""
-        if self._started_at >= self._schedule.failed_retry_at:
-            self.retried.update(self._schedule.failed)
-            self.tried.update(self.retried)
-
-        self.reads_all = self._must_read_all()
-        since = 0 if self.reads_all else self._schedule.verified
-        return await plan_zones(self._state, self._target, since, {key.name for key in self.retried})
-
-    def _must_read_all(self) -> bool:
-        schedule = self._schedule
-        is_first = not schedule.verified
-        is_requested = schedule.verified < self._delivery.refresh_index
-        # After a failure of any node, the serials alone must not make the target synced.
-        is_doubted = self._delivery.has_latest_failed or schedule.problem is not None
-        is_due = self._verifying and (is_doubted or self._started_at >= schedule.next_verify_at)
-        is_changed_by_others = self.serials != schedule.serials
-        retries_zone = any(key.type == WHOLE_ZONE for key in self.retried)
-        return is_first or is_requested or is_due or is_changed_by_others or retries_zone
-
-    async def deliver_zone(self, zone_plan: ZonePlan, check_current: CheckCurrent) -> None:
-        """Replace the RRsets that differ. Errors of the zone or its records go to ``failed`` (rule 4)."""
-        zone = zone_plan.zone
-        if whole_zone(zone) in self.failed:
-            return
-
-        schedule = self._schedule
-        suspects = schedule.suspects.setdefault(zone, {})
-        options = DeliveryOptions(
-            self.plan + self._delivery.fence_base,
-            self._target.ownership,
-            self._target.fence,
-            raise_fence=not self._verifying,
-        )
-        self.tried |= {(zone, *desired.key) for desired in zone_plan.rrsets}
-
-        with collect_zone_errors(self.failed, zone):
-            result = await deliver(self._client, zone_plan, options, check_current, suspects, schedule.former)
-            self.replaced_count += len(result.replaced)
-            self.failed |= {RecordKey(zone, *key): error for key, error in result.failed.items()}
-            schedule.created_names |= _find_created_names(
-                self._state, self._delivery, zone_plan, result.replaced
-            )
-            if result.replaced:  # or the next attempt would take our change for that of another writer
-                self.serials[zone] = await self._client.serial(zone)
-
-    async def look_ahead(self, zone_plans: Sequence[ZonePlan]) -> None:
-        """Queue the proofs that a failover would be accepted, and read the negative TTLs."""
-        keys: dict[RecordKey, None] = {}
-        for zone_plan in zone_plans:
-            if whole_zone(zone_plan.zone) not in self.failed:
-                keys |= dict.fromkeys(iter_failover_keys(self._state, self._target, zone_plan))
-
-        proofs = self._schedule.proofs
-        if self.reads_all:
-            proofs.begin_round(keys)
-        if self._schedule.problem is not None:
-            proofs.retry_refused()
-        proofs.add(keys)
-
-        if self.reads_all:
-            await self._read_negative_ttls(dict.fromkeys(key.zone for key in keys))
-
-    async def _read_negative_ttls(self, zones: Collection[Name]) -> None:
-        schedule = self._schedule
-        schedule.negative_ttls = {zone: ttl for zone, ttl in schedule.negative_ttls.items() if zone in zones}
-        for zone in zones:
-            with contextlib.suppress(PushError):  # it is only for advice
-                if (ttl := await self._client.negative_ttl(zone)) is not None:
-                    schedule.negative_ttls[zone] = ttl
-
-
-def _find_created_names(
-    state: State, delivery: Delivery, zone_plan: ZonePlan, replaced: Sequence[PushReplacement]
-) -> dict[Name, int]:
-    """Return the new names that the target had no records for; see ``Delivery.created_names``."""
-    added = {change.key for change in replaced if change.before is None}
-    names = {name for name, _ in added}
-    names -= {change.name for change in replaced if change.before is not None}
-    names -= {desired.name for desired in zone_plan.rrsets if desired.rdatas and desired.key not in added}
-
-    zone = state.zones.get(zone_plan.zone)
-    created = {}
-    for name in sorted(names):
-        source = find_publisher(state, name) or (None if zone is None else zone.node(name))
-        if source is not None and source.index > delivery.applied_index:
-            created[name] = source.index
-    return created
-
-
-def _now() -> float:
-    return asyncio.get_running_loop().time()
 
 
 def _ms(seconds: float) -> int:

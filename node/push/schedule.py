@@ -4,20 +4,28 @@ The node that delivered last comes first, then the others by rank (``node.state.
 same time: pushes are idempotent, and each replaces only the records that it has read.
 """
 
-from collections.abc import Collection, Mapping
+import math
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Literal
 
-from node.push.delivery import POSTPONED, FormerTtls, RecordKey, Suspects
+from node.push.delivery import POSTPONED, FormerTtls, PushClient, RecordKey
 from node.push.desired_rrsets import latest_change_index, zones_of
 from node.push.errors import PushError
 from node.push.settings import PusherSettings
-from node.push.write_proofs import WriteProofs
-from node.state.apply.push_targets import FAILURES_MAX, NAMES_MAX
+from node.push.zone_progress import ZoneProgress
+from node.state.apply.push_targets import FAILURES_MAX, NAMES_MAX, TARGET
 from node.state.model.command_types import RecordFailure, Target
 from node.state.rendezvous import rendezvous_order
-from node.state.state import Delivery, State
+from node.state.state import Delivery, PushAttempt, State, has_publisher
+from node.state.terms import UNWRITABLE
 from node.zone.name import Name
+from node.zone.rrset import TXT
+
+SIGN_EVERY_S = 10.0
+"""Seconds between two reports that a long push is still running. The other nodes wait three times as long."""
+URGENT_TRIES_MAX = 10
+"""Refused records get so many tries, in about ten minutes, before they share the quota of verifying."""
 
 
 def assignment_order(members: Collection[str], target: str, delivery: Delivery) -> tuple[str, ...]:
@@ -58,23 +66,40 @@ class TargetSchedule:
     """Local state for one target. Times are the event loop's, in seconds."""
 
     target: Target
-    next_verify_at: float
-    """When all RRsets of the target are read again."""
-    next_serial_at: float
-    """When its SOA serials are read again, which is a cheap way to notice other writers."""
+    next_verify_at: float = 0.0
+    """When the next full reading of a zone, or other background work, is due."""
+    next_serial_at: float = 0.0
+    """When the SOA serials are read again, which is a cheap way to notice other writers."""
+    node: str = ""
+    defined_index: int = 0
+    """The log index of the target's definition, not counting changes of only its list of zones."""
+    client: PushClient | None = None
+    """It is kept for what it has learned, such as the rates that are used up."""
+    zones: dict[Name, ZoneProgress] = field(default_factory=dict)
     behind_since: float | None = None
     """Since when the target lacks a change and no node has delivered; None if it is up to date."""
     delivered: int = -1
     """``Delivery.applied_index`` when ``behind_since`` was set."""
-    verified: int = 0
-    """The plan whose records this node has seen on the target."""
-    serials: dict[Name, int | None] = field(default_factory=dict)
+    seen_success: tuple[str, PushAttempt] | None = None
+    """The latest report of a success when ``next_step`` last looked."""
+    heard_at: float = -math.inf
+    """When a node last reported that it is still working on the plan that the target lacks."""
+    adopted_success: tuple[str, PushAttempt] | None = None
+    """The last report whose refused records this node has taken over."""
+    unlisted_plan: int = 0
+    """The plan of that report if it had too many refused records to list, so that we must find them ourselves."""
     failures: int = 0
     """Number of attempts or reports that have failed in a row. Single records are in ``failed``."""
     retry_at: float = 0.0
+    tried_plan: int = 0
+    """The plan of the last attempt that failed."""
+    new_plan_at: float = 0.0
+    """When a plan after that one may be tried. A reading that failed does not delay it."""
+    rest_until: float = 0.0
+    """No verifying begins before this time; see rule 4 of ``node.push.pacing``."""
     sent_at: float | None = None
-    sent_plan: int | None = None
-    """The plan of the last attempt that reached the majority, if it has sent a message."""
+    replaced_count: int = 0
+    """Number of RRsets that were replaced since the last complete delivery."""
     unreported: int | None = None
     """A delivered plan that is not yet recorded in the log."""
     former: FormerTtls = field(default_factory=dict)
@@ -83,31 +108,122 @@ class TargetSchedule:
     """The code of the last failure that this node has reported; empty once it has reported a success."""
     reported_at: float = 0.0
     """When this node last reported a failure."""
+    next_sign_at: float = 0.0
+    """When this node may next report that it is still working."""
     problem: PushError | None = None
     failed: dict[RecordKey, PushError] = field(default_factory=dict)
-    """Records that the target refuses, while it accepts others."""
+    """Records that the target refuses, while it accepts others; those of all ``zones`` after the last attempt."""
     failed_tries: int = 0
     failed_retry_at: float = 0.0
     """Time of the next attempt for the refused records."""
-    suspects: dict[Name, Suspects] = field(default_factory=dict)
-    """Records that were refused, by zone; they are sent last and one by one."""
+    urgent_at: float = math.inf
+    """When records are due whose refusal may have passed. They need not wait for ``rest_until``."""
+    sent_plan: int | None = None
+    """The oldest ``ZoneProgress.sent_plan``."""
     refresh: bool = False
-    proofs: WriteProofs = field(default_factory=WriteProofs)
+    """Whether this node was asked to read all zones again."""
+    is_refreshing: bool = False
+    """Whether it is doing so."""
+    has_new_secret: bool = False
     negative_ttls: dict[Name, int] = field(default_factory=dict)
     created_names: dict[Name, int] = field(default_factory=dict)
     """What the next report has to add to ``Delivery.created_names``."""
 
-    def reset(self) -> None:
-        """Forget what is known about the target, so that the next attempt reads all of it at once."""
-        self.verified = 0
-        self.serials = {}
+    def clear_backoff(self) -> None:
         self.failures = 0
         self.retry_at = 0.0
-        self.problem = None
-        self.failed = {}
-        self.suspects = {}
-        self.refresh = False
-        self.proofs = WriteProofs()
+        self.new_plan_at = 0.0
+
+    def reset(self) -> None:
+        """Doubt all that is known about the target. Call it between attempts.
+
+        Refused records count as such until they have been tried again.
+        """
+        self.clear_backoff()
+        self.next_verify_at = 0.0
+        self.rest_until = 0.0
+        for progress in self.zones.values():
+            progress.read = 0
+            progress.read_at = 0.0
+            progress.suspects = {}
+            progress.proofs.repeat_all()
+
+    def follow_log(self, state: State, changes: Mapping[Name, int], plan: int) -> None:
+        """Bring ``zones`` up to date with what other nodes have delivered. ``changes`` has each zone's latest one.
+
+        So a node that takes over sends a failover at once, and need not read all zones before.
+        """
+        delivery = state.deliveries.get(self.target.name, Delivery())
+        self.zones = {zone: self.zones.get(zone) or ZoneProgress() for zone in changes}
+        success = find_latest_success(delivery)
+        if success is not None and success != self.adopted_success:
+            if success[0] != self.node or self.adopted_success is None:
+                self._adopt_failures(delivery)
+            self.adopted_success = success
+        self.negative_ttls = {zone: ttl for zone, ttl in self.negative_ttls.items() if zone in changes}
+
+        # What a new target lacks from before its creation is left to the full readings.
+        delivered = delivery.applied_index or TARGET.index_of(state, self.target.name)
+        for zone, progress in self.zones.items():
+            # Our last message may have arrived after that of another node, so the log proves nothing then.
+            if progress.sent_plan is None:
+                progress.pushed = max(progress.pushed, delivered)
+            if changes[zone] <= progress.pushed:
+                progress.pushed = plan
+                progress.sent_plan = None
+
+    def _adopt_failures(self, delivery: Delivery) -> None:
+        """Take over the refused records from the report of another node, or of this one before its restart."""
+        is_complete = delivery.failed == len(delivery.failures)
+        self.unlisted_plan = 0 if is_complete else delivery.applied_index
+        self.negative_ttls = dict(delivery.negative_ttls)
+        for progress in self.zones.values():
+            if is_complete and progress.pushed <= delivery.applied_index:
+                progress.failed = {}
+        for failure in delivery.failures:
+            if refused_zone := self.zones.get(failure.zone):
+                error = PushError("permanent", failure.code, failure.detail, scope="records")
+                refused_zone.failed.setdefault(RecordKey(failure.zone, failure.name, failure.type), error)
+                refused_zone.is_retry_due = True
+
+    def mark_due_work(self, state: State, now: float) -> None:
+        """Mark the zones whose serials or refused records are due. They stay so until their step."""
+        if self.problem is not None or now >= self.failed_retry_at:
+            retried = set(self.failed)
+        else:
+            retried = set(iter_obsolete_warnings(self, state))
+        for key in retried:
+            if progress := self.zones.get(key.zone):
+                progress.is_retry_due = True
+
+        for progress in self.zones.values():
+            progress.is_serial_due |= now >= self.next_serial_at
+            if self.problem is not None:
+                progress.proofs.retry_refused()
+
+    def is_urgent(self, progress: ZoneProgress) -> bool:
+        """Return whether the zone has a refusal that may pass by itself, and has not lasted for long."""
+        may_pass = any(error.kind == "retryable" for error in progress.failed.values())
+        return may_pass and self.failed_tries <= URGENT_TRIES_MAX
+
+    def collect_zones(self, settings: PusherSettings, now: float) -> None:
+        """Sum up the progress of the zones after an attempt, however it has ended."""
+        zones = self.zones.values()
+        failed: dict[RecordKey, PushError] = {}
+        for progress in zones:
+            failed |= progress.list_refusals()
+        if failed != self.failed or now >= self.failed_retry_at:
+            self.set_failed(failed, settings, now)
+
+        sent_plans = [progress.sent_plan for progress in zones if progress.sent_plan is not None]
+        self.sent_plan = min(sent_plans, default=None)
+        self.next_verify_at = min((progress.due_at for progress in zones), default=math.inf)
+        urgent_times = [
+            progress.waits_until if progress.is_retry_due else self.failed_retry_at
+            for progress in zones
+            if self.is_urgent(progress)
+        ]
+        self.urgent_at = min(urgent_times, default=math.inf)
 
     def set_failed(self, failed: Mapping[RecordKey, PushError], settings: PusherSettings, now: float) -> None:
         """Store the refused records and the time of their next attempt, with exponential backoff."""
@@ -116,6 +232,19 @@ class TargetSchedule:
         self.failed = dict(failed)
         wait_s = settings.retry_first_s * 2 ** min(self.failed_tries - 1, 30)
         self.failed_retry_at = now + min(wait_s, verify_every_s(self, settings))
+
+
+def find_latest_success(delivery: Delivery) -> tuple[str, PushAttempt] | None:
+    """Return the node and the report that the delivery's list of refused records comes from, if that is known."""
+    successes = [(node, attempt) for node, attempt in delivery.attempts if attempt.ok]
+    return max(successes, key=lambda success: (success[1].index, success[1].at_ms), default=None)
+
+
+def iter_obsolete_warnings(schedule: TargetSchedule, state: State) -> Iterator[RecordKey]:
+    """Yield the RRsets whose failover the target would refuse, but whose service or ALIAS is gone."""
+    for key, error in schedule.failed.items():
+        if error.code == UNWRITABLE and key.type != TXT and not has_publisher(state, key.name):
+            yield key
 
 
 def next_step(
@@ -128,45 +257,73 @@ def next_step(
 ) -> tuple[Action, float]:
     """Return this node's next action for the target, and its earliest time.
 
-    That time and ``now`` are in seconds of the event loop's clock. This also updates ``behind_since`` and
-    ``delivered`` in the schedule.
+    That time and ``now`` are in seconds of the event loop's clock. This also notes in the schedule since
+    when the target is behind.
     """
     members = state.voter_names
     delivery = state.deliveries.get(schedule.target.name, Delivery())
     if node not in members or delivery.paused or not zones_of(state, schedule.target):
+        schedule.behind_since = None
         return "none", now
+
+    plan = latest_change_index(state, schedule.target)
+    _note_delivery(schedule, delivery, plan, now)
     if schedule.unreported is not None:
         return "report", schedule.retry_at
-    if schedule.refresh:
+    if schedule.is_refreshing:
         return "push", now
 
     earlier_nodes = preferred_nodes(
         node, assignment_order(members, schedule.target.name, delivery), delivery, reachable
     )
-
-    if latest_change_index(state, schedule.target) <= delivery.applied_index:
-        schedule.behind_since = None
-    elif schedule.behind_since is None or schedule.delivered != delivery.applied_index:
-        schedule.behind_since = now
-    schedule.delivered = delivery.applied_index
-
     if schedule.behind_since is None:
         if schedule.sent_plan is not None and schedule.sent_plan < delivery.applied_index:
             return "verify", schedule.retry_at  # this node's message may have arrived after the newer one
         if earlier_nodes:  # only the first working node verifies a target that is up to date
             return "none", now
-        if schedule.problem is not None:
-            return "verify", schedule.retry_at
-        verify_at = min(schedule.next_verify_at, schedule.next_serial_at)
-        if schedule.failed:
-            verify_at = min(verify_at, schedule.failed_retry_at)
-        return "verify", max(verify_at, schedule.retry_at)
+        return "verify", _find_verify_time(schedule, state)
 
     # Each node gives those before it time to push. Any delivery restarts the wait, since it shows that one works.
     interval_s = schedule.target.min_interval_ms / 1000
     turn_at = schedule.behind_since + (settings.takeover_s + interval_s) * len(earlier_nodes)
+    if earlier_nodes:  # two nodes would only share the provider's rates, and use up its quota
+        turn_at = max(turn_at, schedule.heard_at + 3 * SIGN_EVERY_S)
     spaced_at = 0.0 if schedule.sent_at is None else schedule.sent_at + interval_s
-    return "push", max(turn_at, spaced_at, schedule.retry_at)
+    return "push", max(turn_at, spaced_at, _find_retry_time(schedule, plan))
+
+
+def _note_delivery(schedule: TargetSchedule, delivery: Delivery, plan: int, now: float) -> None:
+    """Note since when the target lacks the plan, and when a node has last said that it is working on it."""
+    success = find_latest_success(delivery)
+    if plan <= delivery.applied_index:
+        schedule.behind_since = None
+    elif schedule.behind_since is None or schedule.delivered != delivery.applied_index:
+        schedule.behind_since = now
+        schedule.heard_at = -math.inf
+        schedule.next_sign_at = 0.0
+    elif success is not None and success != schedule.seen_success:
+        schedule.heard_at = now
+    schedule.delivered = delivery.applied_index
+    schedule.seen_success = success
+
+
+def _find_retry_time(schedule: TargetSchedule, plan: int) -> float:
+    if plan > schedule.tried_plan:
+        return schedule.new_plan_at
+    # Such an error may last for days, and its repetitions must not use up the account's quota.
+    if schedule.problem is not None and schedule.problem.kind == "permanent":
+        return max(schedule.retry_at, schedule.rest_until)
+    return schedule.retry_at
+
+
+def _find_verify_time(schedule: TargetSchedule, state: State) -> float:
+    due_at = min(schedule.next_verify_at, schedule.next_serial_at)
+    if schedule.failed:
+        due_at = min(due_at, schedule.failed_retry_at)
+    if schedule.problem is not None or any(iter_obsolete_warnings(schedule, state)):
+        due_at = 0.0
+    rested_at = max(due_at, schedule.rest_until)
+    return max(min(rested_at, schedule.urgent_at), schedule.retry_at)
 
 
 def should_report_success(schedule: TargetSchedule, delivery: Delivery, node: str, plan: int) -> bool:

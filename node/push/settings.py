@@ -23,8 +23,8 @@ class PusherSettings:
     verify_every_s: float = 60.0
     """Interval for reading the records to find changes by others."""
     verify_api_every_s: float = 600.0
-    """Seconds between two full readings of a target with an HTTP API, which limits requests."""
+    """Seconds between two full readings of a zone at an HTTP API, unless its rates demand more."""
     attempt_s: float = 60.0
-    """Deadline for one attempt, including all messages."""
+    """An attempt fails after this time without a response or a wait for the provider."""
     attempts_max: int = 16
     """Maximum number of targets that are pushed to at the same time."""

@@ -4,13 +4,13 @@ A proof is a change that changes nothing; see ``PushClient.prove_writes``. Serve
 service is proved once, and after that one RRset of each zone, in turn, with each full reading.
 """
 
-import asyncio
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from itertools import islice
 
 from node.push.delivery import PushClient, RecordKey, sentinel_name, whole_zone
 from node.push.desired_rrsets import ZonePlan
 from node.push.errors import PushError
+from node.push.pacing import now
 from node.state.model.command_types import Target
 from node.state.state import State, has_publisher
 from node.zone.name import Name
@@ -18,8 +18,7 @@ from node.zone.rrset import AAAA, CNAME, TXT, A
 
 AT_ONCE = 16
 SENDING_S_MAX = 2.0
-"""An attempt begins no proof after this time, so that it keeps its deadline. The next attempt continues."""
-_POLL_S = 0.1
+"""An attempt begins no proof after this time, so that its report is not late. The next attempt continues."""
 
 
 def iter_failover_keys(state: State, target: Target, zone_plan: ZonePlan) -> Iterator[RecordKey]:
@@ -33,13 +32,17 @@ def iter_failover_keys(state: State, target: Target, zone_plan: ZonePlan) -> Ite
 
 
 class WriteProofs:
-    """What one node knows about the RRsets that it may change on one target."""
+    """What one node knows about the RRsets that it may change in one zone of a target."""
 
     def __init__(self) -> None:
         # The first two are sets in the order of their age.
         self._due: dict[RecordKey, None] = {}
         self._proved: dict[RecordKey, None] = {}
         self._refused: dict[RecordKey, PushError] = {}
+
+    @property
+    def is_due(self) -> bool:
+        return bool(self._due)
 
     def add(self, keys: Iterable[RecordKey]) -> None:
         """Queue a proof for those of these RRsets that lack one."""
@@ -48,59 +51,58 @@ class WriteProofs:
     def retry_refused(self) -> None:
         self.add(self._refused)
 
+    def repeat_all(self) -> None:
+        """Queue each proof again, as for a new key. A refusal stays until its proof has passed."""
+        self._due |= self._proved
+        self._proved = {}
+        self.retry_refused()
+
     def begin_round(self, all_keys: Collection[RecordKey]) -> None:
-        """Forget RRsets that are gone, and the oldest proof of each zone that has no refusal to try again."""
-        self._due = {key: None for key in self._due if key in all_keys}
-        self._proved = {key: None for key in self._proved if key in all_keys}
-        self._refused = {key: error for key, error in self._refused.items() if key in all_keys}
-        busy_zones: set[Name] = {key.zone for key in (*self._due, *self._refused)}
-        for key in list(self._proved):
-            if key.zone not in busy_zones:
-                busy_zones.add(key.zone)
-                del self._proved[key]
+        """Forget RRsets that are gone, and the oldest proof, unless there is a refusal to try again."""
+        self._forget([key for key in (*self._due, *self._proved, *self._refused) if key not in all_keys])
+        if self._proved and not self._due and not self._refused:
+            del self._proved[next(iter(self._proved))]
 
-    async def run(self, client: PushClient, is_change_due: Callable[[], bool]) -> dict[RecordKey, PushError]:
-        """Send queued proofs until a change is due, and return all refusals.
+    def forget_others(self, names: Collection[Name], keys: Collection[RecordKey]) -> None:
+        """Forget the addresses and CNAMEs at these names, except the ``keys`` that their failovers still change."""
+        known = (*self._due, *self._proved, *self._refused)
+        self._forget([key for key in known if key.name in names and key.type != TXT and key not in keys])
 
-        That of a whole zone has the key ``whole_zone(zone)``.
-        """
-        loop = asyncio.get_running_loop()
-        ends_at = loop.time() + SENDING_S_MAX
-        while self._due and loop.time() < ends_at:
-            keys = list(islice(self._due, AT_ONCE))
-            errors = await _prove_unless_due(client, keys, is_change_due)
-            if errors is None:
-                break
-            for key in keys:
-                del self._due[key]
-                if key in errors:
-                    self._refused[key] = errors[key]
-                else:
-                    self._refused.pop(key, None)
-                    self._proved[key] = None
-            # The other names of a frozen zone would only be refused, too.
-            closed_zones = {key.zone for key, error in errors.items() if error.scope != "records"}
-            for key in [key for key in self._due if key.zone in closed_zones]:
-                del self._due[key]
+    def list_refusals(self) -> dict[RecordKey, PushError]:
+        """Return the errors of the proofs. That of the whole zone has the key ``whole_zone(zone)``."""
+        return {
+            key if error.scope == "records" else whole_zone(key.zone): error
+            for key, error in self._refused.items()
+        }
+
+    async def send_some(self, client: PushClient) -> None:
+        """Send the next queued proofs. It may be cancelled at any time, since a frozen zone may not answer."""
+        keys = list(islice(self._due, AT_ONCE))
+        errors = await client.prove_writes(keys)
+        for key in keys:
+            del self._due[key]
+            if key in errors:
+                self._refused[key] = errors[key]
+            else:
                 self._refused.pop(key, None)
+                self._proved[key] = None
 
-        refusals = {}
-        for key, error in self._refused.items():
-            refusals[key if error.scope == "records" else whole_zone(key.zone)] = error
-        return refusals
+        # The other names of a frozen zone would only be refused, too.
+        if any(error.scope != "records" for error in errors.values()):
+            for key in self._due:
+                self._refused.pop(key, None)
+            self._due = {}
+
+    def _forget(self, keys: Iterable[RecordKey]) -> None:
+        for key in keys:
+            self._due.pop(key, None)
+            self._proved.pop(key, None)
+            self._refused.pop(key, None)
 
 
-async def _prove_unless_due(
-    client: PushClient, keys: Collection[RecordKey], is_change_due: Callable[[], bool]
-) -> dict[RecordKey, PushError] | None:
-    """Return the errors of the proofs, or None if a change cannot wait for them: a frozen zone may not answer."""
-    proving = asyncio.ensure_future(client.prove_writes(keys))
-    try:
-        while True:
-            await asyncio.wait([proving], timeout=_POLL_S)
-            if proving.done():
-                return proving.result()
-            if is_change_due():
-                return None
-    finally:
-        proving.cancel()
+async def send_proofs(client: PushClient, proofs_of_zones: Iterable[WriteProofs]) -> None:
+    """Send queued proofs for about ``SENDING_S_MAX``."""
+    ends_at = now() + SENDING_S_MAX
+    for proofs in proofs_of_zones:
+        while proofs.is_due and now() < ends_at:
+            await proofs.send_some(client)

@@ -32,7 +32,8 @@ def iter_target_statuses(
         delivery = state.deliveries.get(name, Delivery())
         # The pusher may not know a new target yet.
         progress = progress_by_name.get(name, PushProgress(name, delivery.applied_index))
-        word, detail = describe_delivery(delivery, progress.wanted, progress.pushers)
+        late_s = progress.behind_s - state.targets[name].spec.min_interval_ms / 1000
+        word, detail = describe_delivery(delivery, progress.wanted, progress.pushers, late_s)
         attempts = [
             Attempt(node, attempt.index, attempt.ok, format_time(attempt.at_ms), attempt.detail)
             for node, attempt in delivery.attempts

@@ -1,6 +1,5 @@
 """Zones of Amazon Route 53: the output of ``aws route53 list-resource-record-sets``, and exports of cli53."""
 
-import re
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -14,9 +13,9 @@ from node.migrate.sources.policies import HealthCheck, Inexact, Policy, RecordSe
 from node.migrate.sources.route53_checks import translate_check
 from node.migrate.sources.source import CheckConfig, Loss, SourceZone, SourceZoneBuilder, file_line, plain_name
 from node.zone.files.zone_file_entries import comment_of, iter_entries, without_comments
+from node.zone.octal_escapes import to_decimal_escapes
 
 _HINT = "aws route53 list-resource-record-sets --hosted-zone-id ID > zone.json"
-_ESCAPE = re.compile(r"\\(?:([0-3][0-7]{2})|.)", re.DOTALL)
 _NO_CHECKS = "the settings of a health check are missing: add --health-checks FILE"
 _CLI53 = (
     "the routing policies of cli53 are not read: import the output of aws route53 list-resource-record-sets"
@@ -96,7 +95,7 @@ def read_listing(path: Path, text: str, checks: Mapping[str, CheckConfig]) -> So
     apexes = [record_set.name for _, record_set, _ in entries if record_set.type == "SOA"]
     if len(apexes) != 1:
         raise usage(f"{path} has {len(apexes)} SOA records, but a complete Route 53 zone has one", _HINT)
-    zone = providers.start_zone(plain_name(_decimal_escapes(apexes[0])), str(path))
+    zone = providers.start_zone(plain_name(to_decimal_escapes(apexes[0])), str(path))
     record_sets = [_convert(zone, record_set, fields, place, checks) for place, record_set, fields in entries]
     policies.add_record_sets(zone, record_sets)
     return replace(zone.build(), reads_health_checks=True)
@@ -133,12 +132,12 @@ def _convert(
         raise usage(f"{place}: the alias {given.name} {given.type} has no target", _HINT)
     policy, site = _read_policy(given, fields)
     return RecordSet(
-        owner=_decimal_escapes(given.name),
+        owner=to_decimal_escapes(given.name),
         type=given.type,
         place=place,
         ttl=policies.ALIAS_TTL if given.ttl is None else given.ttl,
-        values=tuple(_decimal_escapes(record.value) for record in given.resource_records),
-        alias=policies.normal_name(_decimal_escapes(target.name)) if target else "",
+        values=tuple(to_decimal_escapes(record.value) for record in given.resource_records),
+        alias=policies.normal_name(to_decimal_escapes(target.name)) if target else "",
         evaluates_target=target is not None and target.evaluate_target_health,
         policy=policy,
         is_secondary=given.failover == "SECONDARY",
@@ -178,11 +177,6 @@ def _find_check(
     except Inexact as error:
         zone.losses.append(Loss(policies.BAD_CHECK, place, f"{subject}: {error}"))
         return None
-
-
-def _decimal_escapes(text: str) -> str:
-    r"""Replace octal escapes by those of zone files: ``\303`` becomes ``\195``."""
-    return _ESCAPE.sub(lambda match: f"\\{int(match[1], 8):03d}" if match[1] else match[0], text)
 
 
 def iter_cli53_losses(path: Path, text: str) -> Iterator[Loss]:

@@ -1,20 +1,19 @@
-"""Base classes for clients of DNS services."""
+"""The base class for clients of DNS services."""
 
-import ipaddress
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from urllib.parse import quote
 
-from node.push.delivery import TTL_OPEN, PushReplacement, RecordKey, ServerRRsets
+from node.push.delivery import PushReplacement, RecordKey, ServerRRsets
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.providers.http_client import HttpApi
 from node.zone.name import BadName, Name, from_text, relative_text, to_text
 from node.zone.rrset import (
-    AAAA,
+    CNAME,
     SOA,
-    A,
+    TTL_MAX,
     BadRdata,
     RRset,
     lowercase_names,
@@ -25,9 +24,6 @@ from node.zone.rrset import (
 )
 from node.zone.zone import negative_ttl
 
-FEW_KEYS = 4
-"""Maximum number of RRsets that are read one by one; for more, the whole zone is listed."""
-
 
 class ProviderRow(NamedTuple):
     """An RRset, or one record of it, as a service lists it."""
@@ -37,9 +33,12 @@ class ProviderRow(NamedTuple):
     type: str
     ttl: int
     texts: Sequence[str]
+    """The records that the service serves, in its own syntax."""
     id: str = ""
     problem: str = ""
     """The reason if it cannot be replaced."""
+    source: Any = None
+    """The service's own object, with the fields that a change must keep."""
 
 
 class Provider(HttpApi):
@@ -48,17 +47,35 @@ class Provider(HttpApi):
     can_fence = False
     batch_max = 50
     ttl_min = 0
-    open_ttl = 3600
+    ttl_max = TTL_MAX
+    open_ttl = 0
+    types: Collection[str] = ()
+    """The types that can be pushed; empty for all."""
+    few_names = 4
+    """Maximum number of names that are read one by one; for more, the whole zone is listed."""
     shows_soa = False
     """Whether ``rows`` has the SOA record, which the user can then change."""
 
-    async def rows(self, zone: Name, key: Key | None) -> Iterable[ProviderRow]:
-        """Return the rows of one name and type, or of the whole zone."""
+    def __init__(self, url: str, token: str) -> None:
+        super().__init__(url, token)
+        self.last_rows: dict[Key, list[ProviderRow]] = {}
+        """What the last reading found, and so what the replacements that follow it replace."""
+
+    async def rows(self, zone: Name, name: Name | None) -> Iterable[ProviderRow]:
+        """Return the rows of all types at one name, or of the whole zone. There may be further ones."""
         raise NotImplementedError
 
     async def put(self, zone: Name, change: PushReplacement) -> None:
         """Make one replacement."""
         raise NotImplementedError
+
+    def parse_rdata(self, zone: Name, type_: int, text: str) -> bytes:
+        """Parse a record in the service's syntax. Raises ``BadRdata``."""
+        return rdata_from_text(type_, text, zone)
+
+    def close(self) -> None:
+        super().close()
+        self.last_rows = {}
 
     async def serial(self, zone: Name) -> int | None:  # noqa: ARG002
         """Return None: most APIs do not show the serial."""
@@ -79,19 +96,47 @@ class Provider(HttpApi):
         return self.ttl_min
 
     async def read(self, zone: Name, keys: Collection[Key]) -> ServerRRsets:
-        asked: Iterable[Key | None] = keys if len(keys) <= FEW_KEYS else (None,)
-        listed: list[ProviderRow] = []
+        """Return the present RRsets and the CNAMEs at their names, with errors for types that the service lacks."""
+        rrsets: ServerRRsets = {key: self._type_error(key) for key in keys if not self._has_type(key[1])}
+        carried = {key for key in keys if key not in rrsets}
+        names = sorted({name for name, _ in carried})
+
+        rows_by_key: dict[Key, list[ProviderRow]] = {}
+        wanted = carried | {(name, CNAME) for name in names}
+        for name in names if len(names) <= self.few_names else (None,):
+            try:
+                with self.parsing():
+                    found = grouped(zone, wanted, await self.rows(zone, name))
+            except PushError as error:
+                if name is None or error.scope == "target" or error.code != "rejected":
+                    raise
+                error.scope = "records"  # such as a name with a character that the service does not allow
+                rrsets |= {key: error for key in carried if key[0] == name}
+            else:
+                rows_by_key |= {key: rows for key, rows in found.items() if name in (None, key[0])}
+
+        self.last_rows = rows_by_key
         with self.parsing():
-            for key in asked:
-                listed += await self.rows(zone, key)
-            groups = grouped(zone, keys, listed)
-        return {key: self.rrset(zone, key, rows) for key, rows in groups.items()}
+            for key, rows in rows_by_key.items():
+                if any(row.texts or row.problem for row in rows):
+                    rrsets[key] = self.rrset(zone, key, rows)
+        return rrsets
 
     async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
-        """Make the replacements one after the other."""
-        for change in replacements:
-            with self.parsing():
-                await self.put(zone, change)
+        """Make the replacements one after the other.
+
+        There are several only if a CNAME and other records take each other's place. If the new records are refused,
+        the old ones come back, so that the name does not stay empty.
+        """
+        for number, change in enumerate(replacements):
+            try:
+                with self.parsing():
+                    await self.put(zone, change)
+            except PushError:
+                for made in reversed(replacements[:number]):
+                    with suppress(PushError), self.parsing():
+                        await self.put(zone, PushReplacement(made.name, made.type, made.after, made.before))
+                raise
 
     def rrset(self, zone: Name, key: Key, rows: Sequence[ProviderRow]) -> RRset | PushError:
         """Return the rows' RRset, or an error if it cannot be replaced."""
@@ -99,7 +144,7 @@ class Provider(HttpApi):
         rdatas: list[bytes] = []
         try:
             for row in rows:
-                rdatas += [rdata_from_text(key[1], text, zone) for text in row.texts]
+                rdatas += [self.parse_rdata(zone, key[1], text) for text in row.texts]
         except BadRdata as error:
             problem = f"is in a form that is not understood: {error}"
         if problem:
@@ -111,60 +156,12 @@ class Provider(HttpApi):
             [lowercase_names(key[1], rdata) for rdata in rdatas],
         )
 
+    def _has_type(self, type_: int) -> bool:
+        return not self.types or type_to_text(type_) in self.types
 
-class RecordProvider(Provider):
-    """A service that changes single records.
-
-    New records are added before old ones are removed, so that an RRset is never empty. Only addresses are supported, as
-    each service has its own syntax for other types.
-    """
-
-    batch_max = 1
-
-    async def add(self, zone: Name, key: Key, ttl: int, address: str, siblings: Sequence[ProviderRow]) -> None:
-        """Add a record; ``siblings`` are the present records of the RRset."""
-        raise NotImplementedError
-
-    async def change_ttl(self, zone: Name, row: ProviderRow, ttl: int) -> None:
-        """Set the TTL of one record, in seconds."""
-        raise NotImplementedError
-
-    async def remove(self, zone: Name, row: ProviderRow) -> None:
-        """Remove a record; a missing one is no error."""
-        raise NotImplementedError
-
-    async def read(self, zone: Name, keys: Collection[Key]) -> ServerRRsets:
-        """Return the present RRsets, with errors for unsupported types."""
-        carried = {key for key in keys if key[1] in (A, AAAA)}
-        rrsets = await super().read(zone, carried)
-        for key in set(keys) - carried:
-            text = f"a target of this type supports only A and AAAA records, not {type_to_text(key[1])}"
-            rrsets[key] = PushError("permanent", "type", text, scope="records")
-        return rrsets
-
-    async def put(self, zone: Name, change: PushReplacement) -> None:
-        """Make one replacement, after reading the present records again."""
-        rows = grouped(zone, [change.key], await self.rows(zone, change.key)).get(change.key, [])
-        present = self.rrset(zone, change.key, rows)
-        if isinstance(present, PushError):
-            raise present
-        if present.rdatas != (change.before.rdatas if change.before else ()):
-            raise PushError("conflict", "conflict", "someone else changed the records")
-        ttl, rdatas = (0, ()) if change.after is None else (change.after.ttl, change.after.rdatas)
-        missing = [str(ipaddress.ip_address(rdata)) for rdata in rdatas]
-        surplus = []
-        for row in rows:
-            address = str(ipaddress.ip_address(row.texts[0]))
-            if address not in missing:
-                surplus.append(row)
-                continue
-            missing.remove(address)
-            if ttl not in (row.ttl, TTL_OPEN) and row.ttl != TTL_OPEN:
-                await self.change_ttl(zone, row, ttl)
-        for address in missing:
-            await self.add(zone, change.key, ttl, address, rows)
-        for row in surplus:
-            await self.remove(zone, row)
+    def _type_error(self, key: Key) -> PushError:
+        text = f"records of type {type_to_text(key[1])} cannot be pushed to {self.service}"
+        return PushError("permanent", "type", text, scope="records")
 
 
 def grouped(zone: Name, keys: Collection[Key], rows: Iterable[ProviderRow]) -> dict[Key, list[ProviderRow]]:
@@ -173,9 +170,14 @@ def grouped(zone: Name, keys: Collection[Key], rows: Iterable[ProviderRow]) -> d
     for row in rows:
         with suppress(BadName, BadRdata):
             key = from_text(row.name, zone), type_from_text(row.type)
-            if key in keys and (row.texts or row.problem):
+            if key in keys:
                 groups.setdefault(key, []).append(row)
     return groups
+
+
+def list_types(text: str) -> frozenset[str]:
+    """Return the types in a text that has spaces between them."""
+    return frozenset(text.split())
 
 
 def zone_text(zone: Name) -> str:

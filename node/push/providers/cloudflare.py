@@ -9,72 +9,103 @@ from urllib.parse import quote
 
 from node.push.delivery import TTL_OPEN
 from node.push.desired_rrsets import Key
-from node.push.providers.base import ProviderRow, RecordProvider, host_text
+from node.push.pacing import Rate
+from node.push.providers.base import ProviderRow, host_text
 from node.push.providers.http_client import Reply
+from node.push.providers.single_records import RecordProvider
 from node.zone.name import Name
 from node.zone.rrset import type_to_text
 
 _AUTOMATIC_TTL = 1
-_AUTHENTICATION_CODES = frozenset({6003, 6111, 9103, 9106, 9109, 10000, 10001})
+_AUTOMATIC_TTL_S = 300
+_BAD_TOKEN_CODES = frozenset({6003, 6111, 9103, 9106})
+_FORBIDDEN_CODES = frozenset({9109, 10000, 10001})
+"""A token also gets these codes for a zone that it has no rights in."""
+_NOTE_LABEL = "_quorumdns-proxied"
 
 
 class Cloudflare(RecordProvider):
-    """Cloudflare chooses the TTL of proxied records. New records are proxied if their siblings are."""
+    """Cloudflare chooses the TTL of proxied records. A new record is proxied if its name is, or was.
+
+    Cloudflare forgets the proxy with the last record of a name, and the next address would be public. So a TXT record
+    notes the name meanwhile. Any node finds that note, also after a restart.
+    """
 
     service = "Cloudflare"
     url = "https://api.cloudflare.com/client/v4"
+    # The limit is 1,200, and one more request blocks the user for five minutes. Their dashboard counts, too.
+    rates = (Rate(1_000, 300), Rate(200, 1))
     ttl_min = 60
-    open_ttl = 300
-
-    def __init__(self, url: str, token: str) -> None:
-        super().__init__(url, token)
-        self._paths: dict[Name, str] = {}
-        self._proxied: set[str] = set()
+    ttl_max = 86_400
+    open_ttl = _AUTOMATIC_TTL_S
 
     def status_of(self, status: int, data: Any) -> int:
         """Return the status; the body shows whether the request succeeded."""
         if not isinstance(data, dict) or data.get("success") is not False:
             return status
         codes = {error.get("code") for error in data.get("errors") or () if isinstance(error, dict)}
-        return 403 if codes & _AUTHENTICATION_CODES else max(status, 400)
+        if codes & _BAD_TOKEN_CODES:
+            return 401
+        return 403 if codes & _FORBIDDEN_CODES else max(status, 400)
 
-    async def rows(self, zone: Name, key: Key | None) -> Iterable[ProviderRow]:
-        wanted = {} if key is None else {"name": host_text(key[0]), "type": type_to_text(key[1])}
-        path = await self._path(zone)
-        query = {**wanted, "per_page": 100}
-        pages = self.pages(path, zone=zone, query=query, next_page=_next_page)
-        rows = []
-        async for page in pages:
-            rows += [row for row in page.data["result"] if row["type"] in ("A", "AAAA")]
-        self._proxied |= {_id(row) for row in rows if row.get("proxied")}
+    async def look_up_path(self, zone: Name) -> str:
+        reply = await self.call("GET", "/zones", zone=zone, query={"name": host_text(zone)})
+        if not reply.data["result"]:
+            raise self.no_zone(zone)
+        # Another account of the user may have the same zone, as a copy that nobody asks.
+        found = min(reply.data["result"], key=lambda row: row.get("status") != "active")
+        return f"/zones/{_id(found)}/dns_records"
+
+    async def rows(self, zone: Name, name: Name | None) -> Iterable[ProviderRow]:
+        records = await self._list(zone, {} if name is None else {"name": host_text(name)})
         return [
-            ProviderRow(f"{row['name']}.", row["type"], _ttl(row), [row["content"]], _id(row)) for row in rows
+            ProviderRow(f"{row['name']}.", row["type"], _ttl(row), [row["content"]], _id(row), source=row)
+            for row in records
+            if row["type"] in self.types
         ]
 
-    async def add(self, zone: Name, key: Key, ttl: int, address: str, siblings: Sequence[ProviderRow]) -> None:
-        proxied = any(row.id in self._proxied for row in siblings)
+    async def add(self, zone: Name, key: Key, ttl: int, text: str, neighbours: Sequence[ProviderRow]) -> None:
+        host = host_text(key[0])
+        path = await self.zone_path(zone)
+        notes = [] if neighbours else await self._find_notes(zone, host)
+        is_proxied = bool(notes) or any(row.source.get("proxied") for row in neighbours)
         body = {
             "type": type_to_text(key[1]),
-            "name": host_text(key[0]),
-            "content": address,
-            "ttl": _AUTOMATIC_TTL if proxied or ttl == TTL_OPEN else ttl,
-            "proxied": proxied,
+            "name": host,
+            "content": text.removesuffix("."),
+            "ttl": _AUTOMATIC_TTL if is_proxied or ttl == TTL_OPEN else ttl,
+            "proxied": is_proxied,
         }
-        await self.call("POST", await self._path(zone), zone=zone, body=body)
+        await self.call("POST", path, zone=zone, body=body)
+        if notes:
+            await self.call("DELETE", f"{path}/{_id(notes[0])}")
 
-    async def change_ttl(self, zone: Name, row: ProviderRow, ttl: int) -> None:
-        await self.call("PATCH", f"{await self._path(zone)}/{row.id}", body={"ttl": ttl})
+    async def update(self, zone: Name, row: ProviderRow, ttl: int, text: str) -> None:
+        body: dict[str, Any] = {"content": text.removesuffix(".")}
+        if TTL_OPEN not in (ttl, row.ttl):
+            body["ttl"] = ttl
+        await self.call("PATCH", f"{await self.zone_path(zone)}/{row.id}", body=body)
 
-    async def remove(self, zone: Name, row: ProviderRow) -> None:
-        await self.call("DELETE", f"{await self._path(zone)}/{row.id}")
+    async def remove(self, zone: Name, row: ProviderRow, *, is_last: bool) -> None:
+        path = await self.zone_path(zone)
+        host = row.source["name"]
+        if is_last and row.source.get("proxied") and not await self._find_notes(zone, host):
+            note = {"type": "TXT", "name": _note_name(zone), "content": f'"{host}"', "ttl": _AUTOMATIC_TTL}
+            await self.call("POST", path, zone=zone, body=note)
+        await self.call("DELETE", f"{path}/{row.id}")
 
-    async def _path(self, zone: Name) -> str:
-        if zone not in self._paths:
-            reply = await self.call("GET", "/zones", zone=zone, query={"name": host_text(zone)})
-            if not reply.data["result"]:
-                raise self.no_zone(zone)
-            self._paths[zone] = f"/zones/{_id(reply.data['result'][0])}/dns_records"
-        return self._paths[zone]
+    async def _find_notes(self, zone: Name, host: str) -> list[Any]:
+        notes = await self._list(zone, {"name": _note_name(zone), "type": "TXT"})
+        return [note for note in notes if note["content"].strip('"') == host]
+
+    async def _list(self, zone: Name, wanted: Mapping[str, str]) -> list[Any]:
+        query = {**wanted, "per_page": 1_000}
+        pages = self.pages(await self.zone_path(zone), zone=zone, query=query, next_page=_next_page)
+        return [row async for page in pages for row in page.data["result"]]
+
+
+def _note_name(zone: Name) -> str:
+    return f"{_NOTE_LABEL}.{host_text(zone)}"
 
 
 def _next_page(page: Reply, number: int) -> Mapping[str, Any] | None:
@@ -88,4 +119,6 @@ def _id(row: Any) -> str:
 
 
 def _ttl(row: Any) -> int:
-    return TTL_OPEN if row.get("proxied") or int(row["ttl"]) == _AUTOMATIC_TTL else int(row["ttl"])
+    if row.get("proxied"):
+        return TTL_OPEN
+    return _AUTOMATIC_TTL_S if int(row["ttl"]) == _AUTOMATIC_TTL else int(row["ttl"])

@@ -5,16 +5,18 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 from urllib.parse import quote
 
-from node.push.delivery import TTL_OPEN, PushReplacement
+from node.push.delivery import PushReplacement
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
-from node.push.providers.base import Provider, ProviderRow, node_text, zone_text
+from node.push.pacing import Rate
+from node.push.providers.base import Provider, ProviderRow, list_types, node_text, zone_text
 from node.push.providers.http_client import Reply, error_message
 from node.zone.name import Name
 from node.zone.rrset import rdata_texts, type_to_text
 
 ACTION_POLLS_MAX = 20
 ACTION_POLL_S = 0.5
+_BUSY_CODES = ("locked", "conflict")
 
 
 class Hetzner(Provider):
@@ -23,25 +25,37 @@ class Hetzner(Provider):
     service = "Hetzner"
     url = "https://api.hetzner.cloud/v1"
     batch_max = 1
+    rates = (Rate(3_600, 3_600),)
     ttl_min = 60
+    types = list_types("A AAAA CAA CNAME DS HINFO HTTPS MX NS PTR RP SRV SVCB TLSA TXT")
 
-    async def rows(self, zone: Name, key: Key | None) -> Iterable[ProviderRow]:
-        if key is not None:
-            reply = await self.call("GET", _path(zone, key))
-            return [] if reply.is_missing else [_row(reply.data["rrset"])]
-        path = f"/zones/{zone_text(zone)}/rrsets"
-        pages = self.pages(path, zone=zone, query={"per_page": 50}, next_page=_next_page)
-        rows: list[ProviderRow] = []
-        async for page in pages:
-            rows += map(_row, page.data["rrsets"])
-        return rows
+    def status_of(self, status: int, data: Any) -> int:
+        """A zone is locked while another action runs. That has the same status as a protected RRset."""
+        error = data.get("error") if isinstance(data, dict) else None
+        return 429 if isinstance(error, dict) and error.get("code") in _BUSY_CODES else status
+
+    def find_wait_s(self, headers: Mapping[str, str]) -> float:  # noqa: ARG002
+        """A project regains one request each second. Its headers say only when it has regained all."""
+        return 1.0
+
+    async def rows(self, zone: Name, name: Name | None) -> Iterable[ProviderRow]:
+        path = f"/zones/{zone_text(zone)}"
+        wanted = {} if name is None else {"name": node_text(name, zone)}
+        pages = self.pages(f"{path}/rrsets", zone=zone, query={**wanted, "per_page": 100}, next_page=_next_page)
+        rrsets = [rrset async for page in pages for rrset in page.data["rrsets"]]
+        zone_ttl = None
+        if any(rrset["ttl"] is None for rrset in rrsets):
+            zone_ttl = (await self.call("GET", path, zone=zone)).data["zone"]["ttl"]
+        return [_row(rrset, zone_ttl) for rrset in rrsets]
 
     async def put(self, zone: Name, change: PushReplacement) -> None:
         path = _path(zone, change.key)
         if change.after is None:
             await self._act("DELETE", path)
             return
-        records = {"records": [{"value": text} for text in rdata_texts(change.after)]}
+        old_records = [record for row in self.last_rows.get(change.key, ()) for record in row.source["records"]]
+        kept = {record["value"]: record for record in old_records}  # with their comments
+        records = {"records": [kept.get(text, {"value": text}) for text in rdata_texts(change.after)]}
         if change.before is None:
             name = {"name": node_text(change.name, zone), "type": type_to_text(change.type)}
             body = {**name, "ttl": change.after.ttl, **records}
@@ -66,7 +80,7 @@ class Hetzner(Provider):
                 raise PushError("retryable", "action", text, scope="records")
             await asyncio.sleep(ACTION_POLL_S)
             reply = await self.call("GET", f"/actions/{action['id']}")
-        raise PushError("retryable", "action", "Hetzner has not finished the change yet")
+        raise PushError("retryable", "action", "Hetzner has not finished the change yet", scope="records")
 
 
 def _path(zone: Name, key: Key) -> str:
@@ -78,6 +92,7 @@ def _next_page(page: Reply, _number: int) -> Mapping[str, Any] | None:
     return None if number is None else {"page": number}
 
 
-def _row(row: Any) -> ProviderRow:
-    ttl = TTL_OPEN if row["ttl"] is None else int(row["ttl"])
-    return ProviderRow(row["name"], row["type"], ttl, [record["value"] for record in row["records"]])
+def _row(rrset: Any, zone_ttl: Any) -> ProviderRow:
+    ttl = int(zone_ttl if rrset["ttl"] is None else rrset["ttl"])
+    texts = [record["value"] for record in rrset["records"]]
+    return ProviderRow(rrset["name"], rrset["type"], ttl, texts, source=rrset)

@@ -4,7 +4,7 @@ import asyncio
 import email.utils
 import json
 import time
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -14,7 +14,8 @@ from xml.etree import ElementTree as ET
 import requests
 from requests.auth import AuthBase
 
-from node.push.errors import PushError
+from node.push.errors import PushError, Scope
+from node.push.pacing import Pacer, Rate, Request
 from node.util.http_client import ConnectionPool, HttpError, Limits, fetch
 from node.util.text import one_line
 from node.util.threads import run_in_own_thread
@@ -27,9 +28,19 @@ BODY_BYTES_MAX = 32 * 1024 * 1024
 PAGES_MAX = 1_000
 RETRY_AFTER_MAX_S = 3_600.0
 _MESSAGE_CHARACTERS_MAX = 120
-_MESSAGE_KEYS = ("message", "detail", "error", "errors", "cause", "exception", "non_field_errors")
-_REFUSED_RECORDS = frozenset({400, 403, 405, 406, 409, 413, 415, 422, 500, 501})
-"""Responses to a write that may refuse only its records; the same token has just read the zone."""
+_MESSAGE_KEYS = (
+    "error_chain",
+    "message",
+    "description",
+    "detail",
+    "error",
+    "errors",
+    "cause",
+    "exception",
+    "non_field_errors",
+)
+_REFUSALS = frozenset({400, 403, 405, 406, 409, 413, 415, 422, 423, 501})
+"""Responses that may concern only the records of a write, or the zone of a reading."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,12 +63,16 @@ class HttpApi:
     """The name of the service, for messages."""
     url = ""
     """The URL for targets that give none."""
+    rates: Sequence[Rate] = ()
+    """The limits that the service publishes."""
 
     def __init__(self, url: str, token: str) -> None:
         self._url = (url or self.url).rstrip("/")
         self._headers = {"Accept": "application/json", **self.headers(token)}
         self._auth: AuthBase | None = None
         self._pool = ConnectionPool()
+        self._zone_paths: dict[Name, str] = {}
+        self.pacer = Pacer(self.rates, self.service)
 
     def headers(self, token: str) -> dict[str, str]:
         """Return the headers of each request, with the token."""
@@ -71,6 +86,24 @@ class HttpApi:
         """Return the status that counts; some services put the real one into the body."""
         return status
 
+    def is_refusal(self, status: int, data: Any) -> bool:  # noqa: ARG002
+        """Return whether the service works, and refuses only this request."""
+        return status in _REFUSALS
+
+    def find_wait_s(self, headers: Mapping[str, str]) -> float:
+        """Return the seconds that a response asks us to wait, or 0 if it does not say."""
+        return retry_after_s(headers)
+
+    async def look_up_path(self, zone: Name) -> str:
+        """Ask for the path of a zone, if the service addresses zones by their IDs. Raises ``PushError``."""
+        raise NotImplementedError
+
+    async def zone_path(self, zone: Name) -> str:
+        """Return the result of ``look_up_path``, which is kept until the zone has an error."""
+        if zone not in self._zone_paths:
+            self._zone_paths[zone] = await self.look_up_path(zone)
+        return self._zone_paths[zone]
+
     def close(self) -> None:
         self._pool.close()
 
@@ -83,23 +116,34 @@ class HttpApi:
         query: Mapping[str, Any] | None = None,
         body: Any = None,
     ) -> Reply:
-        """Make one request; with ``zone``, a 404 raises an error for the missing zone.
+        """Make one request, within the service's rates; with ``zone``, a 404 raises an error for the missing zone.
 
         Raises ``PushError``; its text never holds the token or the URL's query.
         """
-        await asyncio.sleep(0)  # an attempt that was cancelled while it made the body must not send it
-        try:
-            # The request may also wait for the lookup of the host name.
-            async with asyncio.timeout(DEADLINE_S):
-                response = await run_in_own_thread(self._url, partial(self._request, method, path, query, body))
-        except TimeoutError:
-            raise self._connection_error(HttpError("timeout", "timed out")) from None
-        except HttpError as error:
-            raise self._connection_error(error) from None
-        reply = self._parse_response(response, is_write=method != "GET")
-        if reply.is_missing and zone is not None:
-            raise self.no_zone(zone)
-        return reply
+        request = Request(zone, is_write=method != "GET")
+        while True:
+            # This always yields, so an attempt that was cancelled while it made the body does not send it.
+            await self.pacer.wait(request)
+            response = await self._send(request, partial(self._request, method, path, query, body))
+            status, data = self._parse_response(response)
+            if status != 429:
+                break
+            self.pacer.note_refusal(request, self.find_wait_s(response.headers))
+        self.pacer.note_response(request)
+
+        is_success = 200 <= status < 300 and not isinstance(data, str)
+        if is_success or (status == 404 and zone is None):
+            return Reply(status, dict(response.headers.lower_items()), data)
+        if zone is not None:
+            self._zone_paths.pop(zone, None)  # it may have been deleted and created again, with a new ID
+            if status == 404:
+                raise self.no_zone(zone)
+        if self.is_refusal(status, data):
+            raise self._refusal_error(status, error_message(data), is_write=request.is_write)
+        error = self._status_error(status, error_message(data), retry_after_s(response.headers))
+        if request.is_write and status == 500:  # some servers crash over a record that they should refuse
+            error.scope = "records"
+        raise error
 
     async def pages(
         self,
@@ -128,6 +172,18 @@ class HttpApi:
         except (AttributeError, LookupError, TypeError, ValueError) as error:
             raise self.unexpected_response(type(error).__name__) from None
 
+    async def _send(self, request: Request, send: Callable[[], requests.Response]) -> requests.Response:
+        try:
+            # The request may also wait for the lookup of the host name.
+            async with asyncio.timeout(DEADLINE_S):
+                return await run_in_own_thread(self._url, send)
+        except TimeoutError:
+            raise self._connection_error(HttpError("timeout", "timed out")) from None
+        except HttpError as error:
+            raise self._connection_error(error) from None
+        finally:
+            self.pacer.note_request(request)
+
     def _request(self, method: str, path: str, query: Any, body: Any) -> requests.Response:
         return fetch(
             method,
@@ -151,48 +207,43 @@ class HttpApi:
             return PushError("permanent", "url", f"{where} is not a usable URL")
         return PushError("retryable", "unreachable", f"{where} cannot be reached ({error})")
 
-    def _parse_response(self, response: requests.Response, *, is_write: bool) -> Reply:
+    def _parse_response(self, response: requests.Response) -> tuple[int, Any]:
+        """Return the status that counts, and the parsed body. A body that cannot be parsed becomes a text."""
         raw = response.content
         try:
             data = self.parse(raw) if raw.strip() else None
         except (ValueError, RecursionError):
             data = raw[:_MESSAGE_CHARACTERS_MAX].decode(errors="replace")
-        status = self.status_of(response.status_code, data)
-        if status == 404 or (200 <= status < 300 and not isinstance(data, str)):
-            return Reply(status, dict(response.headers.lower_items()), data)
-        error = self.error_of(status, error_message(data), retry_after_s(response.headers))
-        if not is_write or status not in _REFUSED_RECORDS:
-            raise error
-        if status == 403:
-            text = (
-                f"{self._location()} refuses the change (403){_quote(error_message(data))}; "
-                "is the token allowed to change this name?"
-            )
-            raise PushError("permanent", "refused", text, scope="records")
-        error.scope = "records"
-        raise error
+        return self.status_of(response.status_code, data), data
 
-    def error_of(self, status: int, text: str, wait_s: float = 0.0) -> PushError:
-        """Return the error for a status; ``text`` is the message, and ``wait_s`` the delay that it asks for."""
+    def _refusal_error(self, status: int, message: str, *, is_write: bool) -> PushError:
         where = self._location()
+        scope: Scope = "records" if is_write else "zone"
+        answer = f"({status}){_quote(message)}"
+        if status == 403 and is_write:
+            text = f"{where} refuses the change {answer}; is the token allowed to change this name?"
+            return PushError("permanent", "refused", text, scope=scope)
+        if status == 403:
+            return PushError("permanent", "token", f"{where} does not accept the token {answer}", scope=scope)
+        if status == 409:
+            return PushError("permanent", "conflict-there", f"{where} reports a conflict {answer}", scope=scope)
+        return PushError("permanent", "rejected", f"{where} rejected a request {answer}", scope=scope)
+
+    def _status_error(self, status: int, message: str, wait_s: float) -> PushError:
+        """Return the error of the whole target for a status; ``wait_s`` is the delay that the response asks for."""
+        where = self._location()
+        answer = f"({status}){_quote(message)}"
         if 200 <= status < 300:
             return PushError("retryable", "garbage", f"{where} sent a response that cannot be read")
         if 300 <= status < 400:
             return PushError(
                 "permanent", "redirect", f"{where} redirects to another URL ({status}); set that URL instead"
             )
-        if status in (401, 403):
-            return PushError(
-                "permanent", "token", f"{where} does not accept the token ({status}){_quote(text)}"
-            )
-        if status == 429:
-            waiting = f"; it asks to wait {wait_s:g} s" if wait_s else ""
-            return PushError("retryable", "rate", f"{where} reports too many requests{waiting}", wait_s)
-        if status == 409:
-            return PushError("permanent", "conflict-there", f"{where} reports a conflict (409){_quote(text)}")
-        if 400 <= status < 500 or status == 501:
-            return PushError("permanent", "rejected", f"{where} rejected a request ({status}){_quote(text)}")
-        return PushError("retryable", "server-failure", f"{where} failed ({status}){_quote(text)}", wait_s)
+        if status == 401:
+            return PushError("permanent", "token", f"{where} does not accept the token {answer}")
+        if 400 <= status < 500:
+            return PushError("permanent", "rejected", f"{where} rejected a request {answer}")
+        return PushError("retryable", "server-failure", f"{where} failed {answer}", wait_s)
 
     def no_zone(self, zone: Name) -> PushError:
         text = f"{self._location()} has no zone {to_text(zone)} for this token"

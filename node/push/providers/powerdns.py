@@ -5,14 +5,18 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Any
 
-from node.push.delivery import PushReplacement
+from node.push.delivery import SINGLE_TYPES, PushReplacement
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
-from node.push.providers.base import Provider, ProviderRow
+from node.push.providers.base import Provider, ProviderRow, host_text
 from node.zone.name import Name, to_text
-from node.zone.rrset import SOA, RRset, rdata_texts, type_to_text
+from node.zone.rrset import SOA, BadRdata, RRset, lowercase_names, rdata_texts, type_to_text
 from node.zone.serial import add
 from node.zone.zone import serial_of, soa_with_serial
+
+_SERVER = "/api/v1/servers/localhost"
+_SEARCH_RESULTS_MAX = 10_000
+"""A search also finds the records that point to the name."""
 
 
 class PowerDns(Provider):
@@ -20,6 +24,11 @@ class PowerDns(Provider):
 
     service = "PowerDNS"
     shows_soa = True
+
+    def __init__(self, url: str, token: str) -> None:
+        super().__init__(url, token)
+        self._has_listed = False
+        """Whether the last reading listed the whole zone."""
 
     def headers(self, token: str) -> dict[str, str]:
         return {"X-API-Key": token}
@@ -29,8 +38,9 @@ class PowerDns(Provider):
             reply = await self.call("GET", _path(zone), zone=zone, query={"rrsets": "false"})
             return int(reply.data["serial"])
 
-    async def rows(self, zone: Name, key: Key | None) -> Iterable[ProviderRow]:
-        query = {} if key is None else {"rrset_name": to_text(key[0]), "rrset_type": type_to_text(key[1])}
+    async def rows(self, zone: Name, name: Name | None) -> Iterable[ProviderRow]:
+        query = {} if name is None else {"rrset_name": to_text(name)}
+        self._has_listed = name is None
         reply = await self.call("GET", _path(zone), zone=zone, query=query)
         return [
             ProviderRow(
@@ -38,6 +48,7 @@ class PowerDns(Provider):
                 row["type"],
                 int(row["ttl"]),
                 [record["content"] for record in row["records"] if not record.get("disabled")],
+                source=row,
             )
             for row in reply.data["rrsets"]
         ]
@@ -51,6 +62,7 @@ class PowerDns(Provider):
             # With SOA-EDIT, which is usual for signed zones, secondaries see a higher serial than the stored one.
             served_serial = int(settings.get("edited_serial", settings["serial"]))
             is_edited = served_serial != settings["serial"]
+            rows = [_change(change, await self._find_disabled(zone, change)) for change in replacements]
         # The rule INCREASE adds 1 to the stored serial, which may leave the served one as it is.
         raises_serial = serial_rule == "DEFAULT" or (serial_rule == "INCREASE" and not is_edited)
         # A zone from "pdnsutil load-zone" lacks SOA-EDIT-API. If it kept its old serial, its secondaries would
@@ -58,14 +70,45 @@ class PowerDns(Provider):
         if is_primary and serial_rule == "EPOCH":
             await asyncio.sleep(1)  # two changes in one second would get the same serial
         elif is_primary and not raises_serial:
-            replacements = (*replacements, await self._raise_serial(zone, served_serial))
-        rows = [_change(replacement) for replacement in replacements]
+            rows.append(_change(await self._raise_serial(zone, served_serial), {}))
         await self.call("PATCH", _path(zone), zone=zone, body={"rrsets": rows})
         if is_primary:
             with suppress(
                 PushError
             ):  # the change is made, and PowerDNS itself notices the serial within a minute
                 await self.call("PUT", f"{_path(zone)}/notify", zone=zone)
+
+    async def _find_disabled(self, zone: Name, change: PushReplacement) -> dict[str, int]:
+        """Return the disabled records, with their TTLs, that a replacement must send again or else would delete."""
+        rrsets = [row.source for row in self.last_rows.get(change.key, ())]
+        records = [{**record, "ttl": rrset["ttl"]} for rrset in rrsets for record in rrset["records"]]
+        if not self._has_listed:
+            records += await self._search(zone, change.key)
+
+        wanted = () if change.after is None else change.after.rdatas
+        if wanted and change.type in SINGLE_TYPES:
+            return {}
+        disabled = {}
+        for record in records:
+            # An RRset has each value only once, so one that we publish is enabled.
+            with suppress(BadRdata):
+                rdata = lowercase_names(change.type, self.parse_rdata(zone, change.type, record["content"]))
+                if record.get("disabled") and rdata not in wanted:
+                    disabled[record["content"]] = int(record["ttl"])
+        return disabled
+
+    async def _search(self, zone: Name, key: Key) -> list[Any]:
+        """Return the records of an RRset. Before version 5, the listing of one name lacks the disabled ones."""
+        query = {"q": host_text(key[0]), "object_type": "record", "max": _SEARCH_RESULTS_MAX}
+        try:
+            reply = await self.call("GET", f"{_SERVER}/search-data", query=query)
+        except PushError as error:
+            if error.scope == "target":
+                raise
+            return []  # a proxy may allow only the zone, and the failover matters more
+        identity = to_text(zone), to_text(key[0]), type_to_text(key[1])
+        results = () if reply.is_missing else reply.data
+        return [row for row in results if (row["zone"].lower(), row["name"].lower(), row["type"]) == identity]
 
     async def _raise_serial(self, zone: Name, served_serial: int) -> PushReplacement:
         soa = (await self.read(zone, {(zone, SOA)})).get((zone, SOA))
@@ -76,12 +119,15 @@ class PowerDns(Provider):
 
 
 def _path(zone: Name) -> str:
-    return f"/api/v1/servers/localhost/zones/{to_text(zone).replace('/', '=2F')}"
+    return f"{_SERVER}/zones/{to_text(zone).replace('/', '=2F')}"
 
 
-def _change(replacement: PushReplacement) -> dict[str, Any]:
+def _change(replacement: PushReplacement, disabled: dict[str, int]) -> dict[str, Any]:
     row: dict[str, Any] = {"name": to_text(replacement.name), "type": type_to_text(replacement.type)}
-    if replacement.after is None:
-        return {**row, "changetype": "DELETE"}
-    records = [{"content": text, "disabled": False} for text in rdata_texts(replacement.after)]
-    return {**row, "changetype": "REPLACE", "ttl": replacement.after.ttl, "records": records}
+    records = [{"content": text, "disabled": True} for text in disabled]
+    if replacement.after is not None:
+        records += [{"content": text, "disabled": False} for text in rdata_texts(replacement.after)]
+        return {**row, "changetype": "REPLACE", "ttl": replacement.after.ttl, "records": records}
+    if disabled:
+        return {**row, "changetype": "REPLACE", "ttl": max(disabled.values()), "records": records}
+    return {**row, "changetype": "DELETE"}

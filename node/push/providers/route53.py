@@ -8,8 +8,11 @@ import hmac
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
+from functools import partial
 from hashlib import sha256
-from typing import Any
+from itertools import groupby
+from operator import attrgetter
+from typing import Any, NamedTuple
 from urllib.parse import parse_qsl, quote, urlencode, urlsplit
 from xml.etree import ElementTree as ET
 
@@ -17,34 +20,39 @@ import requests
 from requests.auth import AuthBase
 
 from node.push.delivery import PushReplacement
-from node.push.desired_rrsets import Key
 from node.push.errors import PushError
-from node.push.providers.base import Provider, ProviderRow
-from node.push.providers.http_client import Reply
-from node.zone.name import Name, from_text, to_text
-from node.zone.rrset import RRset, rdata_texts, type_to_text
+from node.push.pacing import Rate
+from node.push.providers.base import Provider, ProviderRow, list_types
+from node.push.providers.http_client import Reply, error_message
+from node.zone.name import ROOT, Name, from_text, to_text
+from node.zone.octal_escapes import to_decimal_escapes, to_octal_escapes
+from node.zone.rrset import RRset, rdata_from_text, rdata_texts, type_to_text
 
 BATCH_RECORDS_MAX = 400
 """A request may name 1,000 records; each replacement names those before and those after."""
+BATCH_CHARACTERS_MAX = 32_000
+"""The limit for all values of a request."""
 _ALGORITHM = "AWS4-HMAC-SHA256"
 _BASE = "/2013-04-01"
 _NAMESPACE = "https://route53.amazonaws.com/doc/2013-04-01/"
-_OCTAL = re.compile(r"\\([0-7]{3})")
+_OUTDATED = re.compile(r"not found|already exists|not match")
+"""Route 53 has one code for a batch that another writer has outdated, and for one that it will never take."""
+_NAME_ROWS = 10
+"""The size of a page in the listing that begins at one name."""
 _STATUS_OF_CODE = {
     "Throttling": 429,
     "ThrottlingException": 429,
     "PriorRequestNotComplete": 429,
     "NoSuchHostedZone": 404,
     "AccessDenied": 403,
-    "InvalidClientTokenId": 403,
-    "SignatureDoesNotMatch": 403,
-    "InvalidSignature": 403,
-    "MissingAuthenticationToken": 403,
-    "IncompleteSignature": 403,
-    "ExpiredToken": 403,
-    "InvalidChangeBatch": 409,
+    "InvalidClientTokenId": 401,
+    "SignatureDoesNotMatch": 401,
+    "InvalidSignature": 401,
+    "MissingAuthenticationToken": 401,
+    "IncompleteSignature": 401,
+    "ExpiredToken": 401,
 }
-"""Status codes for the error codes of status 400."""
+"""The usual statuses for what the error codes mean. Route 53 sends most of them with 400 or 403."""
 
 
 class AwsSignature(AuthBase):
@@ -93,12 +101,13 @@ class Route53(Provider):
 
     service = "Route 53"
     url = "https://route53.amazonaws.com"
+    rates = (Rate(5, 1),)  # the newer documentation allows more, but not every account may have that
+    types = list_types("A AAAA CAA CNAME DS HTTPS MX NAPTR NS PTR SOA SPF SRV SSHFP SVCB TLSA TXT")
     shows_soa = True
 
     def __init__(self, url: str, token: str) -> None:
         super().__init__(url, token)
         self._auth = AwsSignature(token)
-        self._paths: dict[Name, str] = {}
 
     def headers(self, token: str) -> dict[str, str]:  # noqa: ARG002
         return {"Accept": "application/xml"}
@@ -113,35 +122,43 @@ class Route53(Provider):
             raise ValueError(str(error)) from None
 
     def status_of(self, status: int, data: Any) -> int:
-        if status == 400 and isinstance(data, ET.Element):
-            return _STATUS_OF_CODE.get(data.findtext("{*}Error/{*}Code") or data.tag.rpartition("}")[2], status)
-        return status
+        if status < 400 or not isinstance(data, ET.Element):
+            return status
+        code = data.findtext("{*}Error/{*}Code") or data.tag.rpartition("}")[2]
+        if code == "InvalidChangeBatch" and _OUTDATED.search(error_message(data)):
+            return 409
+        return _STATUS_OF_CODE.get(code, status)
 
-    async def rows(self, zone: Name, key: Key | None) -> Iterable[ProviderRow]:
-        path = f"{await self._path(zone)}/rrset"
-        if key is None:
-            documents = [
-                page.data async for page in self.pages(path, zone=zone, query={}, next_page=_next_page)
-            ]
-        else:
-            query = {"name": to_text(key[0]), "type": type_to_text(key[1]), "maxitems": "1"}
-            documents = [(await self.call("GET", path, zone=zone, query=query)).data]
-        rows: list[ProviderRow] = []
-        for document in documents:
-            rows += map(_row, _child(document, "ResourceRecordSets"))
-        return rows
+    def parse_rdata(self, zone: Name, type_: int, text: str) -> bytes:  # noqa: ARG002
+        """A name in a record is absolute, also without a final dot."""
+        return rdata_from_text(type_, to_decimal_escapes(text), ROOT)
+
+    async def look_up_path(self, zone: Name) -> str:
+        """Return the path of the public hosted zone."""
+        query = {"dnsname": _name_text(zone), "maxitems": "100"}
+        reply = await self.call("GET", f"{_BASE}/hostedzonesbyname", zone=zone, query=query)
+        for row in _child(reply.data, "HostedZones"):
+            is_private = row.findtext("{*}Config/{*}PrivateZone") == "true"
+            if from_text(_name(row)) == zone and not is_private:
+                return f"{_BASE}/hostedzone/{_text(row, 'Id').rpartition('/')[2]}"
+        raise self.no_zone(zone)
+
+    async def rows(self, zone: Name, name: Name | None) -> Iterable[ProviderRow]:
+        path = f"{await self.zone_path(zone)}/rrset"
+        query = {} if name is None else {"name": _name_text(name), "maxitems": str(_NAME_ROWS)}
+        pages = self.pages(path, zone=zone, query=query, next_page=partial(_next_page, name))
+        return [_row(row) async for page in pages for row in _child(page.data, "ResourceRecordSets")]
 
     async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
         """Replace in as few requests as possible; each is atomic."""
         with self.parsing():
-            path = f"{await self._path(zone)}/rrset/"
-        for batch in _batches(replacements):
+            path = f"{await self.zone_path(zone)}/rrset/"
+        by_name = groupby(replacements, key=attrgetter("name"))
+        for batch in _batches([self._list_changes(same_name) for _, same_name in by_name]):
             request = ET.Element("ChangeResourceRecordSetsRequest", xmlns=_NAMESPACE)
             changes = ET.SubElement(ET.SubElement(request, "ChangeBatch"), "Changes")
-            for replacement in batch:
-                for action, rrset in (("DELETE", replacement.before), ("CREATE", replacement.after)):
-                    if rrset is not None:
-                        _add_change(changes, action, rrset)
+            for change in batch:
+                _add_change(changes, change)
             body = ET.tostring(request, encoding="utf-8", xml_declaration=True)
             try:
                 await self.call("POST", path, zone=zone, body=body)
@@ -150,55 +167,65 @@ class Route53(Provider):
                     raise PushError("conflict", "conflict", str(error)) from None
                 raise
 
-    async def _path(self, zone: Name) -> str:
-        """Return the path of the public hosted zone. Raises ``PushError``."""
-        if zone not in self._paths:
-            query = {"dnsname": to_text(zone), "maxitems": "10"}
-            reply = await self.call("GET", f"{_BASE}/hostedzonesbyname", zone=zone, query=query)
-            for row in _child(reply.data, "HostedZones"):
-                is_private = row.findtext("{*}Config/{*}PrivateZone") == "true"
-                if from_text(_name(row)) == zone and not is_private:
-                    self._paths[zone] = f"{_BASE}/hostedzone/{_text(row, 'Id').rpartition('/')[2]}"
-                    break
-            else:
-                raise self.no_zone(zone)
-        return self._paths[zone]
+    def _list_changes(self, replacements: Iterable[PushReplacement]) -> list["_Change"]:
+        changes = []
+        for replacement in replacements:
+            if replacement.before is not None:
+                # A deletion must match, so it spells the records as Route 53 has listed them.
+                listed = [text for row in self.last_rows.get(replacement.key, ()) for text in row.texts]
+                changes.append(_Change("DELETE", replacement.before, listed or _texts(replacement.before)))
+            if replacement.after is not None:
+                changes.append(_Change("CREATE", replacement.after, _texts(replacement.after)))
+        return changes
 
 
-def _batches(replacements: Sequence[PushReplacement]) -> Iterator[list[PushReplacement]]:
-    batch: list[PushReplacement] = []
-    size = 0
-    for replacement in replacements:
-        record_count = sum(
-            len(rrset.rdatas) for rrset in (replacement.before, replacement.after) if rrset is not None
-        )
-        if batch and size + record_count > BATCH_RECORDS_MAX:
+class _Change(NamedTuple):
+    action: str
+    rrset: RRset
+    texts: Sequence[str]
+
+
+def _batches(groups: Iterable[list[_Change]]) -> Iterator[list[_Change]]:
+    """Join the changes of several names. Those of one name stay together, so that it is never empty."""
+    batch: list[_Change] = []
+    for group in groups:
+        texts = [text for change in (*batch, *group) for text in change.texts]
+        if batch and (len(texts) > BATCH_RECORDS_MAX or sum(map(len, texts)) > BATCH_CHARACTERS_MAX):
             yield batch
             batch = []
-            size = 0
-        batch.append(replacement)
-        size += record_count
+        batch += group
     if batch:
         yield batch
 
 
-def _add_change(changes: ET.Element, action: str, rrset: RRset) -> None:
-    change = ET.SubElement(changes, "Change")
-    ET.SubElement(change, "Action").text = action
-    row = ET.SubElement(change, "ResourceRecordSet")
-    ET.SubElement(row, "Name").text = to_text(rrset.name)
-    ET.SubElement(row, "Type").text = type_to_text(rrset.type)
-    ET.SubElement(row, "TTL").text = str(rrset.ttl)
+def _add_change(changes: ET.Element, change: _Change) -> None:
+    element = ET.SubElement(changes, "Change")
+    ET.SubElement(element, "Action").text = change.action
+    row = ET.SubElement(element, "ResourceRecordSet")
+    ET.SubElement(row, "Name").text = _name_text(change.rrset.name)
+    ET.SubElement(row, "Type").text = type_to_text(change.rrset.type)
+    ET.SubElement(row, "TTL").text = str(change.rrset.ttl)
     records = ET.SubElement(row, "ResourceRecords")
-    for text in rdata_texts(rrset):
+    for text in change.texts:
         ET.SubElement(ET.SubElement(records, "ResourceRecord"), "Value").text = text
+
+
+def _texts(rrset: RRset) -> list[str]:
+    return [to_octal_escapes(text) for text in rdata_texts(rrset)]
+
+
+def _name_text(name: Name) -> str:
+    return to_octal_escapes(to_text(name))
 
 
 # --- XML ------------------------------------------------------------------------------------------
 
 
-def _next_page(page: Reply, _number: int) -> Mapping[str, str] | None:
+def _next_page(name: Name | None, page: Reply, _number: int) -> Mapping[str, str] | None:
+    """Return the query for the next page, unless that has nothing of the name that is being read."""
     if _text(page.data, "IsTruncated") != "true":
+        return None
+    if name is not None and from_text(to_decimal_escapes(_text(page.data, "NextRecordName"))) != name:
         return None
     tags = {"name": "NextRecordName", "type": "NextRecordType", "identifier": "NextRecordIdentifier"}
     return {query: _text(page.data, tag) for query, tag in tags.items() if _text(page.data, tag)}
@@ -226,4 +253,4 @@ def _text(data: ET.Element, tag: str) -> str:
 
 def _name(row: ET.Element) -> str:
     """Return a name with decimal instead of octal escapes."""
-    return _OCTAL.sub(lambda match: f"\\{int(match[1], 8):03}", _text(row, "Name"))
+    return to_decimal_escapes(_text(row, "Name"))

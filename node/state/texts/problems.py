@@ -23,6 +23,7 @@ _HOST_PROBLEMS = {
     CNAME_LOOP: f"its CNAMEs form a loop or a chain of more than {CNAMES_MAX}",
     TOO_DEEP: f"it leads into a loop, or through more than {LEVELS_MAX} levels of services and ALIAS records",
 }
+_PUSH_LATE_S = 60
 _RECORDS_FORGOTTEN = (
     "too many records were deleted while the target was unreachable, and it may still have some; "
     "create the zone there again, then: qdns push refresh"
@@ -40,11 +41,12 @@ def describe_transfer_problem(problem: str) -> str:
 
 
 def describe_delivery(
-    delivery: Delivery, desired_index: int, pushers: Collection[str] = ()
+    delivery: Delivery, desired_index: int, pushers: Collection[str] = (), late_s: float = 0.0
 ) -> tuple[DeliveryWord, str]:
     """Return a target's state in one word, with details.
 
-    It is failing if the last attempt has failed, and none of the ``pushers`` is left to try.
+    It is failing if the last attempt has failed, and none of the ``pushers`` is left to try. It also is if a change
+    has been due for ``late_s``, and that is a minute or more.
     """
     if delivery.paused:
         return "paused", ""
@@ -55,6 +57,11 @@ def describe_delivery(
     if delivery.has_latest_failed and all(map(delivery.has_failed, pushers)):
         return "failing", detail
     if delivery.applied_index < desired_index:
+        if late_s >= _PUSH_LATE_S:
+            return (
+                "failing",
+                f"a change has waited for more than a minute; the last report says: {detail or 'nothing'}",
+            )
         return "behind", detail
     if delivery.failed:
         return "partial", failures_text(delivery.failures[0], delivery.failed)

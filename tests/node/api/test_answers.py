@@ -20,7 +20,8 @@ from node.health.flap_damping import FlapLimit
 from node.imports.zone_backup import ZoneBackup
 from node.notify.settings import ReceiverStatus
 from node.probe.history import Cell
-from node.push.delivery import Comparison, PushReplacement
+from node.push.comparison import Comparison
+from node.push.delivery import PushReplacement
 from node.state.all_kinds import KINDS
 from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS

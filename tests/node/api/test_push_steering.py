@@ -3,7 +3,8 @@
 import pytest
 
 from node.api.http.problem_details import Problem
-from node.push.delivery import Comparison, PushReplacement
+from node.push.comparison import Comparison
+from node.push.delivery import PushReplacement
 from node.state.apply.push_targets import TARGET
 from node.state.model.command_types import Target
 from node.zone.rrset import RRset

@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 
 from node.monitoring.context import Token
-from node.push.delivery import Comparison, PushReplacement
+from node.push.comparison import Comparison
+from node.push.delivery import PushReplacement
 from node.push.errors import PushError
 from node.state.model.command import PutZone
 from node.state.model.command_types import EndpointKey, ReportNode, SetOverrides

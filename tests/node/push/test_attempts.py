@@ -71,7 +71,7 @@ def test_attempt_ends_at_its_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
     watch_calls(monkeypatch, "read", delay_s=1000)
     (report,) = run_node(FIRST, with_target("192.0.2.1"), 61).reports()
     assert report.ok is False
-    assert report.detail == "the attempt took longer than 60 s"
+    assert report.detail == "the attempt made no progress for 60 s"
 
 
 def test_simultaneous_attempts_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,7 +9,8 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from node.push import delivery
+from node.push import delivery, planning
+from node.push.comparison import compare
 from node.push.delivery import (
     READINGS_MAX,
     DeliveryOptions,
@@ -17,15 +18,14 @@ from node.push.delivery import (
     PushReplacement,
     ServerRRsets,
     Suspects,
-    compare,
     deliver,
     plan_of,
-    plan_zones,
     sentinel,
     sentinel_name,
 )
 from node.push.desired_rrsets import DesiredRRset, Key, ZonePlan
 from node.push.errors import PushError
+from node.push.planning import plan_zones
 from node.state.model.command import PutService
 from node.zone.name import Name, from_text
 from node.zone.rrset import ANY, CNAME, TXT, A, RRset
@@ -314,21 +314,21 @@ def test_replaced_records_beyond_the_limit_count_for_their_zone(monkeypatch: pyt
 
 def test_comparison_without_any_zone_says_so() -> None:
     with pytest.raises(PushError, match="there are no zones to compare"):
-        run_virtually(compare(Client(), Log().state, target(zones=())))
+        run_virtually(compare(Client(), Log().state, target(zones=()), 60))
 
 
 def test_comparison_of_services_needs_no_zone_in_the_cluster() -> None:
     log = Log(PutService(service(OURS)))
     log.vote(OURS, up=True)
-    comparison = run_virtually(compare(Client(), log.state, target(zones=())))
+    comparison = run_virtually(compare(Client(), log.state, target(zones=()), 60))
     assert [change.key for _, change in comparison.changes] == [(WWW, A)]
 
 
 def test_large_zone_is_planned_outside_the_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise it would hold up the node's other work."""
     threads = []
-    monkeypatch.setattr(delivery, "_LARGE", 1)
-    monkeypatch.setattr(delivery, "desired_rrsets", lambda *_: threads.append(threading.current_thread()))
+    monkeypatch.setattr(planning, "_LARGE", 1)
+    monkeypatch.setattr(planning, "desired_rrsets", lambda *_: threads.append(threading.current_thread()))
     asyncio.run(plan_zones(Log(zones=True).state, target(records="all"), 0))
     (thread,) = threads
     assert thread is not threading.current_thread()

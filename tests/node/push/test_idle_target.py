@@ -433,3 +433,16 @@ def test_nodes_that_do_not_see_each_other_report_rarely() -> None:
         await asyncio.sleep(600)
 
     assert len(run_pushers(scenario).reports()) <= 45
+
+
+def test_warning_about_a_deleted_service_ends_at_once() -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        nodes.server.put(rrset("shop", "A", "192.0.2.9", ttl=5))
+        nodes.server.refused = {SHOP}
+        nodes.log.do(PutService(service("192.0.2.9", fqdn=SHOP, ttl=5)))
+        await asyncio.sleep(305)  # the retries are a minute apart by now
+        assert state_of(nodes.pushers[SECOND]) == "partial"
+        nodes.log.do(DeleteService(SHOP, keep_records=True))
+        await until(nodes.is_synced, "synced", 0.5)
+
+    run_pushers(scenario)

@@ -236,3 +236,23 @@ def test_diff_without_records_finds_a_dead_provider(
     log = Log(TARGET.put(target(zones=zones)), zones=True)
     with pytest.raises(PushError) if is_raised else contextlib.nullcontext():
         compare(log, MemoryServer())
+
+
+def test_zone_that_makes_the_server_fail_does_not_stop_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    read = MemoryClient.read
+
+    async def read_or_fail(client: MemoryClient, zone: Name, keys: Collection[Key]) -> ServerRRsets:
+        if zone == OTHER_ZONE:
+            raise PushError("retryable", "silent", "the provider did not respond in time")
+        return await read(client, zone, keys)
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        monkeypatch.setattr(MemoryClient, "read", read_or_fail)
+        nodes.log.do(PutService(service("192.0.2.2")))
+        nodes.log.vote("192.0.2.8", up=False, fqdn=OTHER_WWW)
+        await until(lambda: nodes.server.rdatas() == addresses("192.0.2.2"), "pushed", 5)
+        await asyncio.sleep(30)
+        assert state_of(nodes.pushers[FIRST]) == "failing"
+
+    run_alone(scenario, with_two_zones())

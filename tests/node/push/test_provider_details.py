@@ -1,28 +1,23 @@
 """Settings and responses that only some DNS providers have."""
 
-import asyncio
-import contextlib
 import json
 from typing import Any
 from unittest.mock import Mock
-from urllib.parse import urlsplit
 
 import dns.rcode
 import pytest
-import requests
 
-from node.cluster.cluster_tables import token_key
 from node.config.tsig import TsigSecret
 from node.push.clients import create_client
-from node.push.delivery import DeliveryOptions, DeliveryResult, PushClient, deliver
+from node.push.delivery import DeliveryOptions, DeliveryResult, deliver
 from node.push.desired_rrsets import DesiredRRset, ZonePlan
 from node.push.errors import PushError
 from node.push.providers import http_client
 from node.push.settings import PusherSettings
-from node.state.model.command_types import Target
-from node.zone.name import Name, from_text
+from node.zone.name import from_text
 from tests.support.push.memory_name_server import MemoryNameServer
 from tests.support.push.memory_target import WWW, ZONE, A, addresses, run_virtually, target
+from tests.support.push.provider_account import ProviderAccount
 from tests.support.push.providers import FAKES, Answer, Fake, FakeCloudflare, FakeHetzner, FakePowerDns
 from tests.support.push.rfc2136_client import desired, no_guard
 from tests.support.push.servers import KEY_NAME, SECRET
@@ -32,34 +27,8 @@ SOA_KEY = ("example.org", "SOA")
 FAILOVER = desired("192.0.2.2", known=("192.0.2.1",), ttl=3600)
 
 
-def connect(monkeypatch: pytest.MonkeyPatch, kind: str, fake: Fake) -> PushClient:
-    """Return a client that calls the fake without sockets and threads, so that virtual time works."""
-
-    def fetch(method: str, url: str, _limits: object, **options: Any) -> requests.Response:
-        query = {name: str(value) for name, value in (options["query"] or {}).items()}
-        body = options["json"] or options["body"]
-        status, headers, data = fake.handle(method, urlsplit(url).path, query, options["headers"], body)
-        response = requests.Response()
-        response.status_code = status
-        response.headers.update(headers)
-        response._content = (
-            b"" if data is None else data if isinstance(data, bytes) else json.dumps(data).encode()
-        )
-        return response
-
-    async def call_here(_subject: object, call: Any) -> Any:
-        return call()
-
-    monkeypatch.setattr(http_client, "fetch", fetch)
-    monkeypatch.setattr(http_client, "run_in_own_thread", call_here)
-    monkeypatch.setattr(fake, "is_allowed", lambda *_: True)
-    definition = Target("far", kind, url="https://api.test", token="far")
-    return create_client(definition, PusherSettings(tokens={token_key(definition): fake.token}))
-
-
-def push(client: PushClient, *rrsets: DesiredRRset, zone: Name = ZONE) -> DeliveryResult:
-    with contextlib.closing(client):
-        return run_virtually(deliver(client, ZonePlan(zone, rrsets), DeliveryOptions(1), no_guard))
+def push(kind: str, fake: Fake, *rrsets: DesiredRRset, **options: Any) -> DeliveryResult:
+    return ProviderAccount(kind, fake).deliver(*rrsets, **options)
 
 
 def with_old_address(kind: str) -> Fake:
@@ -96,7 +65,7 @@ class PowerDnsZone(FakePowerDns):
 
     def answer(self, method: str, path: str, query: dict[str, str], body: Any) -> Answer:
         status, headers, data = super().answer(method, path, query, body)
-        return status, headers, (data | {"serial": 7} | self.settings if status == 200 else data)
+        return status, headers, (data | {"serial": 7} | self.settings if "serial" in (data or ()) else data)
 
 
 @pytest.mark.parametrize(
@@ -113,34 +82,24 @@ class PowerDnsZone(FakePowerDns):
     ],
     ids=str,
 )
-def test_secondaries_of_powerdns_learn_of_a_push(
-    monkeypatch: pytest.MonkeyPatch, settings: dict[str, Any], serial: int, waited_s: int
-) -> None:
+def test_secondaries_of_powerdns_learn_of_a_push(settings: dict[str, Any], serial: int, waited_s: int) -> None:
     """We raise the serial unless PowerDNS does. With EPOCH it does so only once a second."""
     fake = PowerDnsZone(**settings)
-    client = connect(monkeypatch, "powerdns", fake)
-
-    async def time_push() -> float:
-        loop = asyncio.get_running_loop()
-        start_s = loop.time()
-        await deliver(client, ZonePlan(ZONE, (FAILOVER,)), DeliveryOptions(1), no_guard)
-        return loop.time() - start_s
-
-    assert run_virtually(time_push()) == waited_s
+    push("powerdns", fake, FAILOVER)
+    assert fake.log[-1].time - fake.log[0].time == waited_s
     assert fake.rrsets[WWW_KEY] == (3600, ["192.0.2.2"])
     assert int(fake.rrsets[SOA_KEY][1][0].split()[2]) == serial
     assert any(request.endswith("/notify") for request in fake.requests) == (settings["kind"] != "Native")
 
 
 @pytest.mark.parametrize(("kind", "expected"), [("powerdns", 30), ("route53", 30), ("gandi", None)])
-def test_negative_ttl_is_known_where_users_can_change_the_soa(
-    monkeypatch: pytest.MonkeyPatch, kind: str, expected: int | None
-) -> None:
+def test_negative_ttl_is_known_where_users_can_change_the_soa(kind: str, expected: int | None) -> None:
     fake = FAKES[kind]()
-    client = connect(monkeypatch, kind, fake)
-    assert run_virtually(client.negative_ttl(ZONE)) is None
+    account = ProviderAccount(kind, fake)
+    client = account.create_client()
+    assert account.run(client.negative_ttl(ZONE)) is None
     fake.rrsets = PowerDnsZone().rrsets
-    assert run_virtually(client.negative_ttl(ZONE)) == expected
+    assert account.run(client.negative_ttl(ZONE)) == expected
     assert bool(fake.requests) == (expected is not None)
 
 
@@ -153,18 +112,23 @@ def test_disabled_record_is_not_taken_for_a_published_one(
 ) -> None:
     fake = with_old_address(kind)
     edit_listings(monkeypatch, fake, enabled, disabled)
-    assert run_virtually(connect(monkeypatch, kind, fake).read(ZONE, [(WWW, A)])) == {}
+    account = ProviderAccount(kind, fake)
+    assert account.run(account.create_client().read(ZONE, [(WWW, A)])) == {}
 
 
-@pytest.mark.parametrize(("kind", "automatic"), [("cloudflare", "1"), ("hetzner", "null")])
-def test_automatic_ttl_is_no_difference(monkeypatch: pytest.MonkeyPatch, kind: str, automatic: str) -> None:
-    fake = with_old_address(kind)
-    edit_listings(monkeypatch, fake, '"ttl": 3600', f'"ttl": {automatic}')
-    assert push(connect(monkeypatch, kind, fake), desired("192.0.2.1")) == DeliveryResult()
+@pytest.mark.parametrize(("kind", "automatic"), [("cloudflare", 1), ("hetzner", None), ("gandi", None)])
+def test_automatic_ttl_is_replaced(kind: str, automatic: int | None) -> None:
+    fake = FAKES[kind]()
+    fake.put(*WWW_KEY, automatic, ["192.0.2.1"])
+    served_ttl, _ = fake.served(*WWW_KEY)
+    (change,) = push(kind, fake, desired("192.0.2.1", ttl=600)).replaced
+    assert fake.served(*WWW_KEY) == (600, ["192.0.2.1"])
+    assert change.before is not None
+    assert change.before.ttl == served_ttl  # the waits for caches need it
 
 
 @pytest.mark.parametrize("kind", FAKES)
-def test_failover_leaves_other_records_of_a_large_zone(monkeypatch: pytest.MonkeyPatch, kind: str) -> None:
+def test_failover_leaves_other_records_of_a_large_zone(kind: str) -> None:
     """The client lists the whole zone."""
     fake = with_old_address(kind)
     fake.put("www.example.org", "TXT", 3600, ['"text"'])
@@ -172,26 +136,26 @@ def test_failover_leaves_other_records_of_a_large_zone(monkeypatch: pytest.Monke
     fake.put("mail.example.org", "MX", 3600, ["a form that we cannot read"])
     expected = fake.rrsets | {WWW_KEY: (3600, ["192.0.2.2"])}
     absent = [desired(name=f"gone{number}") for number in range(5)]
-    assert push(connect(monkeypatch, kind, fake), *absent, FAILOVER).failed == {}
+    assert push(kind, fake, *absent, FAILOVER).failed == {}
     assert fake.rrsets == expected
 
 
-def test_route53_gets_no_empty_request_for_a_large_service(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_route53_gets_no_empty_request_for_a_large_service() -> None:
     texts = [f"192.0.2.{number}" for number in range(250)]
     fake = FAKES["route53"]()
     fake.put(*WWW_KEY, 3600, texts)
-    assert push(connect(monkeypatch, "route53", fake), desired(*texts[1:], known=(texts[0],))).failed == {}
+    assert push("route53", fake, desired(*texts[1:], known=(texts[0],))).failed == {}
     assert sum(request.startswith("POST") for request in fake.requests) == 1
 
 
-def test_many_records_are_read_with_one_request(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_records_are_read_with_one_request() -> None:
     """Providers ration requests."""
     fake = FAKES["gandi"]()
-    push(connect(monkeypatch, "gandi", fake), *(desired(name=f"gone{number}") for number in range(20)))
+    push("gandi", fake, *(desired(name=f"gone{number}") for number in range(20)))
     assert len(fake.requests) == 1
 
 
-@pytest.mark.parametrize("kind", FAKES)
+@pytest.mark.parametrize("kind", sorted(FAKES.keys() - {"dynu"}))  # its list has no pages
 def test_failover_does_not_list_the_zone(monkeypatch: pytest.MonkeyPatch, kind: str) -> None:
     """The pages of a large zone would delay it, and use up the provider's ration of requests."""
     fake = with_old_address(kind)
@@ -206,41 +170,39 @@ def test_failover_does_not_list_the_zone(monkeypatch: pytest.MonkeyPatch, kind: 
         return result
 
     monkeypatch.setattr(fake, "answer", answer)
-    assert push(connect(monkeypatch, kind, fake), FAILOVER).failed == {}
+    assert push(kind, fake, FAILOVER).failed == {}
     assert "198.51.100.7" not in str(answers)
 
 
-@pytest.mark.parametrize(("kind", "shown_ttl"), [("cloudflare", 3600), ("cloudflare", 1), ("hetzner", 3600)])
-def test_withdrawal_is_one_write(monkeypatch: pytest.MonkeyPatch, kind: str, shown_ttl: int) -> None:
-    """The other address keeps its TTL, also if that is automatic, which Cloudflare shows as 1."""
+@pytest.mark.parametrize("kind", FAKES)
+def test_withdrawal_is_one_write(kind: str) -> None:
     fake = FAKES[kind]()
     fake.put(*WWW_KEY, 3600, ["192.0.2.1", "192.0.2.2"])
-    edit_listings(monkeypatch, fake, '"ttl": 3600', f'"ttl": {shown_ttl}')
-    assert push(connect(monkeypatch, kind, fake), FAILOVER).failed == {}
+    assert push(kind, fake, FAILOVER).failed == {}
     assert sum(not request.startswith("GET") for request in fake.requests) == 1
 
 
-def test_new_address_of_a_proxied_name_has_the_automatic_ttl(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_new_address_of_a_proxied_name_has_the_automatic_ttl() -> None:
     """Cloudflare has no other TTL for proxied records."""
     fake = FakeCloudflare()
     fake.put(*WWW_KEY, 3600, ["192.0.2.1"])
     fake.proxied = {"www.example.org"}
-    assert push(connect(monkeypatch, "cloudflare", fake), FAILOVER).failed == {}
+    assert push("cloudflare", fake, FAILOVER).failed == {}
     assert fake.rrsets[WWW_KEY] == (1, ["192.0.2.2"])
 
 
-def test_powerdns_zone_without_a_soa_fails_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_powerdns_zone_without_a_soa_fails_alone() -> None:
     fake = PowerDnsZone(kind="Master")
     del fake.rrsets[SOA_KEY]
     with pytest.raises(PushError) as caught:
-        push(connect(monkeypatch, "powerdns", fake), FAILOVER)
+        push("powerdns", fake, FAILOVER)
     assert (caught.value.code, caught.value.scope) == ("no-zone", "zone")
 
 
 def test_error_does_not_quote_a_request_that_the_response_repeats(monkeypatch: pytest.MonkeyPatch) -> None:
     fake = with_old_address("gandi")
     answer_writes(monkeypatch, fake, (400, {}, {"authorization": f"Bearer {fake.token}"}))
-    (error,) = push(connect(monkeypatch, "gandi", fake), FAILOVER).failed.values()
+    (error,) = push("gandi", fake, FAILOVER).failed.values()
     assert fake.token not in str(error)
 
 
@@ -270,7 +232,7 @@ def test_refused_write_fails_only_its_records(
     """The body may come from a proxy, and lack the provider's usual form."""
     fake = with_old_address(kind)
     answer_writes(monkeypatch, fake, (status, {}, body))
-    assert list(push(connect(monkeypatch, kind, fake), FAILOVER).failed) == [(WWW, A)]
+    assert list(push(kind, fake, FAILOVER).failed) == [(WWW, A)]
 
 
 @pytest.mark.parametrize(
@@ -291,11 +253,11 @@ def test_other_errors_of_a_write_end_the_push(
     fake = with_old_address(kind)
     answer_writes(monkeypatch, fake, answer)
     with pytest.raises(PushError) as caught:
-        push(connect(monkeypatch, kind, fake), FAILOVER)
+        push(kind, fake, FAILOVER)
     assert (caught.value.code, caught.value.scope) == (code, "target")
 
 
-def test_removal_that_another_node_has_just_made_is_no_error(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_removal_that_another_node_has_just_made_is_no_error() -> None:
     class OvertakenHetzner(FakeHetzner):
         def answer(self, method: str, *rest: Any) -> Answer:
             if method == "DELETE":
@@ -304,18 +266,16 @@ def test_removal_that_another_node_has_just_made_is_no_error(monkeypatch: pytest
 
     fake = OvertakenHetzner()
     fake.put(*WWW_KEY, 3600, ["192.0.2.1"])
-    assert push(connect(monkeypatch, "hetzner", fake), desired(known=("192.0.2.1",))).failed == {}
+    assert push("hetzner", fake, desired(known=("192.0.2.1",))).failed == {}
 
 
 @pytest.mark.parametrize("kind", FAKES)
-def test_zone_that_the_provider_lacks_is_not_written_into_its_parent(
-    monkeypatch: pytest.MonkeyPatch, kind: str
-) -> None:
+def test_zone_that_the_provider_lacks_is_not_written_into_its_parent(kind: str) -> None:
     fake = FAKES[kind]()
     zone = from_text("sub", ZONE)
     record = DesiredRRset(from_text("www", zone), A, 3600, addresses("192.0.2.1"))
     with pytest.raises(PushError) as caught:
-        push(connect(monkeypatch, kind, fake), record, zone=zone)
+        push(kind, fake, record, zone=zone)
     assert (caught.value.code, caught.value.scope) == ("no-zone", "zone")
     assert fake.rrsets == {}
 
@@ -324,6 +284,9 @@ def test_updates_are_signed_with_the_key_of_the_target(monkeypatch: pytest.Monke
     server = MemoryNameServer(monkeypatch)
     server.find_error = lambda request: dns.rcode.NOERROR if request.had_tsig else dns.rcode.REFUSED
     settings = PusherSettings(tsig={KEY_NAME: TsigSecret("hmac-sha256", SECRET)})
-    assert push(create_client(target(tsig=KEY_NAME), settings), FAILOVER).failed == {}
+    client = create_client(target(tsig=KEY_NAME), settings)
+    assert (
+        run_virtually(deliver(client, ZonePlan(ZONE, (FAILOVER,)), DeliveryOptions(1), no_guard)).failed == {}
+    )
     with pytest.raises(PushError, match="this node has no TSIG key"):
         create_client(target(tsig="other"), settings)

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import time
-from collections.abc import Iterator
 from datetime import UTC, datetime
 from email.utils import formatdate
 from typing import Any
@@ -17,40 +16,25 @@ from node.push.clients import create_client
 from node.push.delivery import DeliveryOptions, DeliveryResult, PushReplacement, deliver
 from node.push.desired_rrsets import DesiredRRset, ZonePlan
 from node.push.errors import PushError
-from node.push.providers import hetzner, http_client
+from node.push.providers import http_client
 from node.push.providers.route53 import AwsSignature
 from node.push.settings import PusherSettings
 from node.state.model.command_types import Target
 from node.zone.name import from_text
 from node.zone.rrset import type_from_text
 from tests.support.push.memory_target import AAAA, WWW, ZONE, A, addresses, replaced_or_raise, rrset
+from tests.support.push.provider_account import ProviderAccount
 from tests.support.push.providers import FAKES, TOKEN, Fake, FakeCloudflare, FakeDynu, FakeHetzner, FakeRoute53
 from tests.support.push.servers import PowerDns
 
 RECORD_KINDS = ("digitalocean", "cloudflare", "dynu")
 
 
-class FakeService:
-    """A fake provider of one kind, and how to push to it."""
+class FakeService(ProviderAccount):
+    """A stand-in of one kind, and how to push to it."""
 
-    def __init__(self, kind: str, fake: Fake, url: str) -> None:
-        self.kind = kind
-        self.fake = fake
-        self.url = url
-
-    def push(
-        self, *rrsets: DesiredRRset, token: str = "", zone: Any = ZONE, **options: Any
-    ) -> tuple[PushReplacement, ...]:
-        return replaced_or_raise(self.deliver(*rrsets, token=token, zone=zone, **options))
-
-    def deliver(
-        self, *rrsets: DesiredRRset, token: str = "", zone: Any = ZONE, **options: Any
-    ) -> DeliveryResult:
-        target = Target("far", self.kind, url=self.url, token="far")
-        return deliver_to(target, *rrsets, token=token or self.fake.token, zone=zone, **options)
-
-    def texts(self, name: str = "www.example.org", type_: str = "A") -> list[str]:
-        return sorted(self.fake.rrsets.get((name, type_), (0, []))[1])
+    def push(self, *rrsets: DesiredRRset, **options: Any) -> tuple[PushReplacement, ...]:
+        return replaced_or_raise(self.deliver(*rrsets, **options))
 
 
 def push(target: Target, *rrsets: DesiredRRset, token: str = TOKEN) -> tuple[PushReplacement, ...]:
@@ -75,20 +59,8 @@ def deliver_to(
 
 
 @pytest.fixture(name="service", params=sorted(FAKES))
-def _service(request: pytest.FixtureRequest) -> Iterator[FakeService]:
-    yield from serve(request.param)
-
-
-def serve(kind: str) -> Iterator[FakeService]:
-    fake = FAKES[kind]()
-    with fake.running() as url:
-        yield FakeService(kind, fake, url)
-
-
-@pytest.fixture(name="hetzner_service")
-def _hetzner(monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeService]:
-    monkeypatch.setattr(hetzner, "ACTION_POLL_S", 0.001)
-    yield from serve("hetzner")
+def _service(request: pytest.FixtureRequest) -> FakeService:
+    return FakeService(request.param)
 
 
 def desired(*texts: str, known: tuple[str, ...] = (), name: str = "www", ttl: int = 5) -> DesiredRRset:
@@ -143,6 +115,8 @@ def test_ttl_change_keeps_records(service: FakeService) -> None:
 
 
 def test_pagination(service: FakeService) -> None:
+    if isinstance(service.fake, FakeDynu):
+        service.fake.records_max = 1000
     for number in range(620):
         service.fake.put(f"a{number:03}.example.org", "A", 4000, ["198.51.100.7"])
     service.fake.put("mail.example.org", "TXT", 4000, ['"text"'])
@@ -156,32 +130,31 @@ def test_pagination(service: FakeService) -> None:
 def test_other_record_types() -> None:
     for kind in ("powerdns", "desec", "gandi", "hetzner", "route53"):
         sources = [rrset("m", "MX", "10 Mail.Elsewhere.test."), rrset("t", "TXT", '"a b" "c"', '"d;e"')]
-        for service in serve(kind):
-            rrsets = [
-                DesiredRRset(each.name, each.type, each.ttl, each.rdatas, each.rdatas) for each in sources
-            ]
-            assert len(service.push(*rrsets)) == 2
-            assert service.push(*rrsets) == ()
+        service = FakeService(kind)
+        rrsets = [DesiredRRset(each.name, each.type, each.ttl, each.rdatas, each.rdatas) for each in sources]
+        assert len(service.push(*rrsets)) == 2
+        assert service.push(*rrsets) == ()
 
 
 @pytest.mark.parametrize("kind", RECORD_KINDS)
 def test_providers_with_single_records_support_only_addresses(kind: str) -> None:
     text = rrset("t", "TXT", '"a"')
-    for service in serve(kind):
-        gone = DesiredRRset(from_text("gone", ZONE), text.type, 60, (), text.rdatas)
-        result = service.deliver(
-            desired("192.0.2.1"), DesiredRRset(text.name, text.type, 60, text.rdatas, text.rdatas), gone
-        )
-        assert [(key, error.code) for key, error in result.failed.items()] == [
-            ((text.name, type_from_text("TXT")), "type")
-        ]
-        assert service.texts() == ["192.0.2.1"]
+    service = FakeService(kind)
+    gone = DesiredRRset(from_text("gone", ZONE), text.type, 60, (), text.rdatas)
+    result = service.deliver(
+        desired("192.0.2.1"), DesiredRRset(text.name, text.type, 60, text.rdatas, text.rdatas), gone
+    )
+    assert [(key, error.code) for key, error in result.failed.items()] == [
+        ((text.name, type_from_text("TXT")), "type")
+    ]
+    assert service.texts() == ["192.0.2.1"]
 
 
 def test_refused_record_does_not_stop_others(service: FakeService) -> None:
     service.fake.refused_word = "bad"
     names = [*(f"a{number}" for number in range(8)), "bad", *(f"z{number}" for number in range(8))]
     for address in ("192.0.2.1", "192.0.2.2"):
+        service.run(asyncio.sleep(60))  # deSEC takes 15 writes in a minute
         result = service.deliver(*(desired(address, name=name, known=("192.0.2.1",)) for name in names))
         assert list(result.failed) == [(from_text("bad", ZONE), A)]
         assert "not accepted" in str(next(iter(result.failed.values())))
@@ -195,13 +168,29 @@ def test_unknown_names_and_types_are_ignored(service: FakeService) -> None:
     assert service.texts("a5.example.org") == ["192.0.2.1"]
 
 
-def test_retry_after(service: FakeService) -> None:
+def test_request_to_wait_is_no_failure(service: FakeService) -> None:
     service.fake.next_answers = [service.fake.limited()] * 2
+    service.push(desired("192.0.2.1"))
+    assert service.texts() == ["192.0.2.1"]
+    # Hetzner's headers do not say when the next request is possible, so its client knows better.
+    waited_s = service.fake.log[2].time - service.fake.log[0].time
+    assert waited_s == (2 if service.kind == "hetzner" else 14)
+
+
+def test_refusals_for_more_than_a_minute_are_a_failure(service: FakeService) -> None:
+    service.fake.next_answers = [service.fake.too_many_requests()] * 100
     with pytest.raises(PushError) as caught:
         service.push(desired("192.0.2.1"))
     assert caught.value.kind == "retryable"
     assert caught.value.code == "rate"
-    assert caught.value.retry_after_s == 7.0
+    assert 50 <= service.fake.log[-1].time - service.fake.log[0].time <= 65
+
+
+def test_push_over_http(service: FakeService) -> None:
+    service.fake.clock = time.monotonic
+    with service.fake.running() as url:
+        push(replace(service.target, url=url), desired("192.0.2.1"), token=service.fake.token)
+    assert service.texts() == ["192.0.2.1"]
 
 
 def test_provider_errors_are_retryable(service: FakeService) -> None:
@@ -263,49 +252,49 @@ def test_fence_is_not_supported(service: FakeService) -> None:
 
 def test_record_added_meanwhile_is_a_conflict() -> None:
     for kind in RECORD_KINDS:
-        for service in serve(kind):
-            target = Target("far", kind, url=service.url, token="far")
-            client = create_client(target, PusherSettings(tokens={token_key(target): TOKEN}))
-            service.fake.put("www.example.org", "A", 60, ["192.0.2.1"])
-            change = PushReplacement(WWW, A, None, rrset("www", "A", "192.0.2.1"))
-            with contextlib.closing(client), pytest.raises(PushError) as caught:
-                asyncio.run(client.replace(ZONE, [change]))
-            assert caught.value.kind == "conflict"
-            assert service.texts() == ["192.0.2.1"]
-
-
-def test_cloudflare_proxied_records_stay_proxied() -> None:
-    for service in serve("cloudflare"):
-        assert isinstance(service.fake, FakeCloudflare)
-        service.fake.proxied = {"www.example.org"}
-        service.fake.put("www.example.org", "A", 300, ["192.0.2.1"])
-        service.push(desired("192.0.2.1", "192.0.2.2"))
-        assert service.texts() == ["192.0.2.1", "192.0.2.2"]
-        assert service.push(desired("192.0.2.1", "192.0.2.2")) == ()
-
-
-def test_dynu_errors_in_body() -> None:
-    for service in serve("dynu"):
-        assert isinstance(service.fake, FakeDynu)
-        service.fake.next_answers = [
-            (200, {}, {"statusCode": 501, "type": "Argument Exception", "message": "Invalid."})
-        ]
-        with pytest.raises(PushError, match=r"Invalid\.") as caught:
-            service.push(desired("192.0.2.1"))
-        assert caught.value.kind == "permanent"
-        service.fake.next_answers = [None]  # a dropped connection is asked once more
-        service.push(desired("192.0.2.1"))
+        service = FakeService(kind)
+        client = service.create_client()
+        service.fake.put("www.example.org", "A", 60, ["192.0.2.1"])
+        change = PushReplacement(WWW, A, None, rrset("www", "A", "192.0.2.1"))
+        with contextlib.closing(client), pytest.raises(PushError) as caught:
+            service.run(client.replace(ZONE, [change]))
+        assert caught.value.kind == "conflict"
         assert service.texts() == ["192.0.2.1"]
 
 
-def test_hetzner_waits_for_actions(hetzner_service: FakeService) -> None:
-    assert isinstance(hetzner_service.fake, FakeHetzner)
-    hetzner_service.fake.polls_left = 4
-    hetzner_service.push(desired("192.0.2.1"))
-    assert "GET /actions/7" in hetzner_service.fake.requests
-    hetzner_service.fake.action_error = "zone is locked"
+def test_cloudflare_proxied_records_stay_proxied() -> None:
+    service = FakeService("cloudflare")
+    assert isinstance(service.fake, FakeCloudflare)
+    service.fake.proxied = {"www.example.org"}
+    service.fake.put("www.example.org", "A", 300, ["192.0.2.1"])
+    service.push(desired("192.0.2.1", "192.0.2.2"))
+    assert service.texts() == ["192.0.2.1", "192.0.2.2"]
+    assert service.push(desired("192.0.2.1", "192.0.2.2")) == ()
+
+
+def test_dynu_errors_in_body() -> None:
+    service = FakeService("dynu")
+    assert isinstance(service.fake, FakeDynu)
+    service.fake.next_answers = [
+        (200, {}, {"statusCode": 501, "type": "Argument Exception", "message": "Invalid."})
+    ]
+    with pytest.raises(PushError, match=r"Invalid\.") as caught:
+        service.push(desired("192.0.2.1"))
+    assert caught.value.kind == "permanent"
+    service.fake.next_answers = [None]  # a dropped connection is asked once more
+    service.push(desired("192.0.2.1"))
+    assert service.texts() == ["192.0.2.1"]
+
+
+def test_hetzner_waits_for_actions() -> None:
+    service = FakeService("hetzner")
+    assert isinstance(service.fake, FakeHetzner)
+    service.fake.polls_left = 4
+    service.push(desired("192.0.2.1"))
+    assert "GET /actions/7" in service.fake.requests
+    service.fake.action_error = "zone is locked"
     with pytest.raises(PushError, match="zone is locked"):
-        hetzner_service.push(desired("192.0.2.2", known=("192.0.2.1",)))
+        service.push(desired("192.0.2.2", known=("192.0.2.1",)))
 
 
 def test_total_timeout_of_request(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -366,83 +355,81 @@ def test_invalid_target_settings() -> None:
 
 
 def test_route53_conflict_changes_nothing() -> None:
-    for service in serve("route53"):
-        target = Target("far", "route53", url=service.url, token="far")
-        client = create_client(target, PusherSettings(tokens={token_key(target): service.fake.token}))
-        service.fake.put("www.example.org", "A", 60, ["192.0.2.9"])
-        changes = [
-            PushReplacement(from_text("a", ZONE), A, None, rrset("a", "A", "192.0.2.1")),
-            PushReplacement(WWW, A, rrset("www", "A", "192.0.2.1"), rrset("www", "A", "192.0.2.2")),
-        ]
-        with (
-            contextlib.closing(client),
-            pytest.raises(PushError, match="does not match the current") as caught,
-        ):
-            asyncio.run(client.replace(ZONE, changes))
-        assert caught.value.kind == "conflict"
-        assert set(service.fake.rrsets) == {("www.example.org", "A")}
+    service = FakeService("route53")
+    client = service.create_client()
+    service.fake.put("www.example.org", "A", 60, ["192.0.2.9"])
+    changes = [
+        PushReplacement(from_text("a", ZONE), A, None, rrset("a", "A", "192.0.2.1")),
+        PushReplacement(WWW, A, rrset("www", "A", "192.0.2.1"), rrset("www", "A", "192.0.2.2")),
+    ]
+    with (
+        contextlib.closing(client),
+        pytest.raises(PushError, match="does not match the current") as caught,
+    ):
+        service.run(client.replace(ZONE, changes))
+    assert caught.value.kind == "conflict"
+    assert set(service.fake.rrsets) == {("www.example.org", "A")}
 
 
 def test_route53_alias_is_not_changed() -> None:
-    for service in serve("route53"):
-        assert isinstance(service.fake, FakeRoute53)
-        listed = (
-            "<ResourceRecordSets><ResourceRecordSet><Name>www.example.org.</Name><Type>A</Type><AliasTarget/>"
-            "</ResourceRecordSet></ResourceRecordSets><IsTruncated>false</IsTruncated>"
-        )
-        service.fake.next_answers = [
-            service.fake._zones(),
-            service.fake._xml("ListResourceRecordSetsResponse", listed),
-        ]
-        with pytest.raises(PushError, match="alias or a routing policy"):
-            service.push(desired("192.0.2.1"))
+    service = FakeService("route53")
+    assert isinstance(service.fake, FakeRoute53)
+    listed = (
+        "<ResourceRecordSets><ResourceRecordSet><Name>www.example.org.</Name><Type>A</Type><AliasTarget/>"
+        "</ResourceRecordSet></ResourceRecordSets><IsTruncated>false</IsTruncated>"
+    )
+    service.fake.next_answers = [
+        service.fake._zones(),
+        service.fake._xml("ListResourceRecordSetsResponse", listed),
+    ]
+    with pytest.raises(PushError, match="alias or a routing policy"):
+        service.push(desired("192.0.2.1"))
 
 
 def test_route53_errors() -> None:
-    for service in serve("route53"):
-        fake = service.fake
-        assert isinstance(fake, FakeRoute53)
-        for code, kind in (
-            ("PriorRequestNotComplete", ("retryable", "rate")),
-            ("AccessDenied", ("permanent", "token")),
-            ("InvalidInput", ("permanent", "rejected")),
-        ):
-            fake.next_answers = [fake.error(400, code, "why")]
-            with pytest.raises(PushError) as caught:
-                service.push(desired("192.0.2.1"))
-            assert kind == (caught.value.kind, caught.value.code), code
-        declared = "<?xml version='1.0' encoding='{}'?><!DOCTYPE x [<!ENTITY a 'b'>]><x>&a;</x>"
-        for encoding in ("utf-8", "utf-16"):
-            fake.next_answers = [(200, {}, declared.format(encoding).encode(encoding))]
-            with pytest.raises(PushError, match="cannot be read"):
-                service.push(desired("192.0.2.1"))
-        with pytest.raises(PushError, match="ACCESS_KEY_ID:SECRET_ACCESS_KEY"):
-            service.push(desired("192.0.2.1"), token="only-one-part")
+    service = FakeService("route53")
+    fake = service.fake
+    assert isinstance(fake, FakeRoute53)
+    for code, kind in (
+        ("AccessDenied", ("permanent", "token")),
+        ("InvalidInput", ("permanent", "rejected")),
+    ):
+        fake.next_answers = [fake.error(400, code, "why")]
+        with pytest.raises(PushError) as caught:
+            service.push(desired("192.0.2.1"))
+        assert kind == (caught.value.kind, caught.value.code), code
+    declared = "<?xml version='1.0' encoding='{}'?><!DOCTYPE x [<!ENTITY a 'b'>]><x>&a;</x>"
+    for encoding in ("utf-8", "utf-16"):
+        fake.next_answers = [(200, {}, declared.format(encoding).encode(encoding))]
+        with pytest.raises(PushError, match="cannot be read"):
+            service.push(desired("192.0.2.1"))
+    with pytest.raises(PushError, match="ACCESS_KEY_ID:SECRET_ACCESS_KEY"):
+        service.push(desired("192.0.2.1"), token="only-one-part")
 
 
 def test_route53_wildcards_and_many_records() -> None:
-    for service in serve("route53"):
-        assert isinstance(service.fake, FakeRoute53)
-        service.push(desired("192.0.2.1", name="*"))
-        assert service.push(desired("192.0.2.1", name="*")) == ()
-        service.fake.batch_records_max = 400
-        texts = [f"198.51.100.{number}" for number in range(100)]
-        service.push(*(desired(*texts, name=f"big{number}") for number in range(6)))
-        assert len(service.fake.rrsets) == 7
+    service = FakeService("route53")
+    assert isinstance(service.fake, FakeRoute53)
+    service.push(desired("192.0.2.1", name="*"))
+    assert service.push(desired("192.0.2.1", name="*")) == ()
+    service.fake.batch_records_max = 400
+    texts = [f"198.51.100.{number}" for number in range(100)]
+    service.push(*(desired(*texts, name=f"big{number}") for number in range(6)))
+    assert len(service.fake.rrsets) == 7
 
 
 def test_route53_batches_count_deleted_records() -> None:
-    for service in serve("route53"):
-        assert isinstance(service.fake, FakeRoute53)
-        service.fake.batch_records_max = 400
-        texts = tuple(f"198.51.100.{number}" for number in range(100))
-        names = [f"big{number}" for number in range(5)]
-        service.push(*(desired(*texts, name=name) for name in names))
-        service.fake.requests.clear()
-        service.push(*(desired("192.0.2.1", known=texts, name=name) for name in names))
-        assert [list(rdatas) for _, rdatas in service.fake.rrsets.values()] == [["192.0.2.1"]] * len(names)
-        # A refused batch is sent again in parts, so only the number of requests shows that it was too large.
-        assert sum(request.startswith("POST") for request in service.fake.requests) == 2
+    service = FakeService("route53")
+    assert isinstance(service.fake, FakeRoute53)
+    service.fake.batch_records_max = 400
+    texts = tuple(f"198.51.100.{number}" for number in range(100))
+    names = [f"big{number}" for number in range(5)]
+    service.push(*(desired(*texts, name=name) for name in names))
+    service.fake.requests.clear()
+    service.push(*(desired("192.0.2.1", known=texts, name=name) for name in names))
+    assert [list(rdatas) for _, rdatas in service.fake.rrsets.values()] == [["192.0.2.1"]] * len(names)
+    # A refused batch is sent again in parts, so only the number of requests shows that it was too large.
+    assert sum(request.startswith("POST") for request in service.fake.requests) == 2
 
 
 def test_aws_signature() -> None:

@@ -717,8 +717,10 @@ def test_unrelated_reload_during_a_push_keeps_a_refused_name_reported(monkeypatc
 def test_wait_for_a_refused_name_doubles() -> None:
     async def main() -> None:
         nodes = PusherNodes(with_target("192.0.2.1"), MemoryServer())
-        nodes.server.refused = {WWW}
         async with nodes.running(FIRST):
+            await asyncio.sleep(2)  # nothing is verified or retried in the first moments after a start
+            nodes.server.refused = {WWW}
+            nodes.log.do(PutService(service("192.0.2.2")))
             waits_s = [
                 await until(lambda count=count: nodes.server.refusals > count, "refused") for count in range(4)
             ]
@@ -742,3 +744,46 @@ def test_first_failure_after_a_success_waits_for_the_first_interval() -> None:
             assert 2.5 < await until(nodes.is_synced, "synced") < 4.5
 
     run_virtually(main())
+
+
+def test_new_key_during_a_push_keeps_a_refused_name_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    app = from_text("app", ZONE)
+    log = with_target("192.0.2.1", "192.0.2.2", tsig="push")
+    log.do(PutService(service("192.0.2.9", fqdn=app)))
+
+    async def scenario(nodes: PusherNodes) -> None:
+        nodes.server.refused = {app}
+        await until(lambda: nodes.server.refusals >= 3, "refused again")
+        updates = watch_calls(monkeypatch, "replace", delay_s=0.2)
+        log.vote("192.0.2.1", up=False)
+        await until(lambda: updates, "the failover is on its way")
+        nodes.pushers[FIRST].reload(PusherSettings(tsig={"push": TsigSecret("hmac-sha256", "c2VjcmV0")}))
+        await asyncio.sleep(5)
+
+    assert {report.failed for report in run_pushers(scenario, log, retry_first_s=4).reports()} == {1}
+
+
+def test_own_records_at_the_name_of_the_fence() -> None:
+    """A TXT record would mix with the fence's own, so it is reported. Other types are pushed."""
+    records = [rrset("_quorumdns", "TXT", "mine"), rrset("_quorumdns", "A", "192.0.2.9")]
+    log = Log(
+        ChangeZone(ZONE, tuple(map(PutRRset, records))),
+        TARGET.put(target(records="all", fence=True)),
+        zones=True,
+    )
+    nodes = run_pushers(lambda nodes: until(nodes.reports, "reported"), log)
+    assert [(failure.name, failure.type) for failure in nodes.reports()[0].failures] == [FENCE]
+    assert nodes.server.rdatas(FENCE[0]) == addresses("192.0.2.9")
+
+
+def test_constant_changes_do_not_starve_a_slow_first_push(monkeypatch: pytest.MonkeyPatch) -> None:
+    watch_calls(monkeypatch, "read", delay_s=0.4)
+
+    async def scenario(nodes: PusherNodes) -> None:
+        for number in range(100):
+            nodes.log.vote("192.0.2.1", up=number % 2 == 1)
+            await asyncio.sleep(0.3)
+        assert nodes.server.rdatas(SHOP)
+        assert nodes.log.delivered() > 0
+
+    run_pushers(scenario, with_two_services())

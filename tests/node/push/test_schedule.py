@@ -8,6 +8,7 @@ from node.push.delivery import POSTPONED, RecordKey
 from node.push.errors import PushError
 from node.push.schedule import TargetSchedule, assignment_order, back_off_s, next_step, should_report_success
 from node.push.settings import PusherSettings
+from node.push.zone_progress import ZoneProgress
 from node.state.model.command_types import ControlPush, ReportPush
 from node.state.state import Delivery, PushAttempt
 from tests.support.push.memory_target import NODES, WWW, ZONE, A, target, with_target
@@ -95,11 +96,11 @@ def test_paused_target_has_no_next_step() -> None:
     assert next_step(make_schedule(), log.state, FIRST, None, PusherSettings(), now=100) == ("none", 100)
 
 
-def test_reset_forgets_failures() -> None:
-    schedule = make_schedule(
-        verified=7, serials={ZONE: 1}, failures=9, retry_at=130, problem=ERROR, failed=REFUSED
-    )
-    former_proofs = schedule.proofs
+def test_reset_keeps_refused_records_until_they_are_tried_again() -> None:
+    progress = ZoneProgress(pushed=7, read=7, read_at=160, failed=REFUSED)
+    schedule = make_schedule(zones={ZONE: progress}, failures=9, retry_at=130, rest_until=200)
     schedule.reset()
-    assert make_schedule(proofs=schedule.proofs) == schedule
-    assert schedule.proofs is not former_proofs
+    assert schedule.retry_at == 0
+    assert schedule.rest_until == 0
+    assert progress.due_at == 0
+    assert progress.list_refusals() == REFUSED

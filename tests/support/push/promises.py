@@ -7,6 +7,8 @@ import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from node.push.delivery import PushReplacement, plan_of
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
@@ -157,7 +159,9 @@ class WatchedTarget(MemoryServer):
             self.require(False, "a deleted target gets an update")
             return
         used_definition, _ = self.nodes.last_client_arguments[node]
-        self.require(used_definition == definition, f"{node} uses former settings of the target")
+        # A client knows nothing of the list of zones, which ``_check_replacement`` covers.
+        is_current = replace(used_definition, zones=definition.zones) == definition
+        self.require(is_current, f"{node} uses former settings of the target")
         is_paused = self.delivery.paused and now() > self.unpaused_at + IN_FLIGHT_S
         self.require(not is_paused, "a paused target gets an update")
         cut_off_s = now() - self.quorum_lost_at.get(node, now())

@@ -1,5 +1,6 @@
 """Stand-in for the API of PowerDNS."""
 
+import fnmatch
 import re
 from collections.abc import Iterable
 from typing import Any
@@ -37,6 +38,8 @@ class FakePowerDns(Fake):
         return 422, {}, {"error": text}
 
     def route(self, method: str, parts: list[str], query: dict[str, str], body: Any) -> Answer:
+        if parts == ["api", "v1", "servers", "localhost", "search-data"]:
+            return 200, {}, self._search(query["q"])[: int(query["max"])]
         zone = "".join(parts[5:6]).replace("=2F", "/").removesuffix(".")
         if parts[:5] == ["api", "v1", "servers", "localhost", "zones"] and zone in self.zones:
             match method, parts[6:]:
@@ -47,6 +50,17 @@ class FakePowerDns(Fake):
                 case "PUT", ["notify"]:
                     return 200, {}, {"result": "queued"}
         return 404, {}, {"error": "Not Found"}
+
+    def _search(self, pattern: str) -> list[dict[str, Any]]:
+        """Find records by name, including the disabled ones."""
+        keys = sorted(key for key in {*self.rrsets, *self.disabled} if fnmatch.fnmatch(key[0], pattern))
+        rows = [self._row(key, self.disabled) for key in keys]
+        return [
+            {"zone": f"{self.zone_of(row['name'][:-1])}.", **record}
+            | {field: row[field] for field in ("name", "type", "ttl")}
+            for row in rows
+            for record in row["records"]
+        ]
 
     def _change(self, zone: str, rows: list[Any]) -> Answer:
         changes = {(row["name"].lower(), row["type"], row["changetype"]) for row in rows}

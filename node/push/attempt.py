@@ -101,6 +101,9 @@ class Attempt:
         # After a failure of any node, the serials alone must not make the target synced.
         self._is_doubted = self._delivery.has_latest_failed or schedule.problem is not None
 
+        # A node that only looks after its own late message leaves the rest to the assigned one.
+        self._is_late = schedule.may_have_overwritten(self._delivery)
+
         schedule.follow_log(state, self._changes, self.plan)
         schedule.mark_due_work(state, now())
         self._required = self._find_required_plan()
@@ -215,7 +218,7 @@ class Attempt:
         unread = [zone for zone, progress in reversed(ready.items()) if progress.read < self._required]
         retried: list[Name] = []
         unchecked: list[Name] = []
-        if self.is_verifying and moment >= schedule.rest_until:
+        if self.is_verifying and moment >= schedule.rest_until and not self._is_late:
             due = [zone for zone, progress in ready.items() if progress.read_at <= moment]
             unread = sorted(due, key=lambda zone: ready[zone].read_at)
             retried = [zone for zone, progress in ready.items() if progress.is_retry_due]
@@ -251,7 +254,9 @@ class Attempt:
             if number >= _STEPS_MIN and now() >= self._ends_at:
                 return
             progress = self._schedule.zones[step.zone]
-            self.pacer.is_background = step.is_background and not self._is_starved(step)
+            self.pacer.work = "change"
+            if step.is_background and not self._is_starved(step):
+                self.pacer.work = "verifying" if self.is_verifying else "first push"
             self.step = step
             self._step_started_at = now()
             self._result = DeliveryResult()

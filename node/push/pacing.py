@@ -1,7 +1,7 @@
 """Keeps the requests to a provider within its published rates, and waits when it asks for that.
 
 1. A request waits until each rate has room for it, and until the time that the provider has named.
-2. Background work, which delivers no recent change, leaves half of each rate to changes.
+2. A first push and verifying leave half of each rate to changes.
 3. A request to wait becomes a failure only if the provider refuses for more than about a minute.
 4. After verifying, a node rests for ``spacing_s`` per request. So a quota lasts for its whole day, also if the node
    restarts and forgets what it has sent, or another one takes over.
@@ -24,10 +24,19 @@ SENDING_WAIT_S_MAX = 2.0
 """The longest wait within a message. After a longer one, its records and our majority must be checked again."""
 VERIFYING_SHARE = 0.4
 """The share of each rate that verifying uses on average. A burst or a change of nodes adds less than a tenth."""
-_CHANGE_RATE_S_MAX = 300
-"""A change ignores the quotas for longer spans. Only the provider knows exactly what is left of them."""
-_BACKGROUND_RATE_S_MAX = 3_600
-"""Rule 2 ignores the quotas for longer spans, or the first push of many zones would stop for a day."""
+Work = Literal["change", "first push", "verifying"]
+"""What requests are for. A refresh counts as a first push."""
+_WHOLE_RATE_S_MAX = 300
+"""Rule 1 ignores the quotas for longer spans. Only the provider knows exactly what is left of them."""
+_HALVED_SPANS_S: dict[Work, tuple[float, float]] = {
+    "change": (0, 0),
+    "first push": (1, 3_600),
+    "verifying": (0, 3_600),
+}
+"""Rule 2 applies to the rates whose span is above the first number of seconds, and at most the second.
+
+A first push would stop for a day otherwise. It may fill a single second, for which a change can wait.
+"""
 _GUESSED_WAIT_S_MIN = 0.25
 _GUESSED_WAIT_S_MAX = 15.0
 
@@ -62,7 +71,7 @@ class Pacer:
         self._blocked_until: dict[Name | None, float] = {}
         """The times that the provider has named for a zone, or under None for the account."""
         self._refused_since: dict[Request, float] = {}
-        self.is_background = False
+        self.work: Work = "change"
         self.is_sending = False
         self.request_count = 0
         self.active_until = -math.inf
@@ -85,8 +94,8 @@ class Pacer:
             raise self._wait_error(zone_wait_s, zone_wait_s, "zone")
 
         wait_s = max(account_wait_s, zone_wait_s)
-        if self.is_background and not self.is_sending:
-            wait_s = max(wait_s, self._find_wait_s(request, None, is_background=True))
+        if not self.is_sending:
+            wait_s = max(wait_s, self._find_background_wait_s(request))
         if wait_s > 0:
             self.active_until = now() + wait_s
         await asyncio.sleep(wait_s)
@@ -129,16 +138,23 @@ class Pacer:
         finally:
             self.is_sending = False
 
-    def _find_wait_s(self, request: Request, zone: Name | None, *, is_background: bool = False) -> float:
+    def _find_wait_s(self, request: Request, zone: Name | None) -> float:
         """Return the seconds until the rates of a zone, or for None those of the account, have room."""
-        free_at = self._blocked_until.get(zone, -math.inf)
-        seconds_max = _BACKGROUND_RATE_S_MAX if is_background else _CHANGE_RATE_S_MAX
-        for rate in self._rates_of(request):
-            times = self._times.get((rate, zone), ())
-            count = rate.requests // 2 if is_background else rate.requests
-            if rate.seconds <= seconds_max and len(times) >= count:
-                free_at = max(free_at, times[-count] + rate.seconds)
-        return max(0.0, free_at - now())
+        waits_s = [
+            self._find_rate_wait_s(rate, zone, rate.requests)
+            for rate in self._rates_of(request)
+            if rate.seconds <= _WHOLE_RATE_S_MAX
+        ]
+        return max(0.0, self._blocked_until.get(zone, -math.inf) - now(), *waits_s)
+
+    def _find_background_wait_s(self, request: Request) -> float:
+        above_s, up_to_s = _HALVED_SPANS_S[self.work]
+        rates = [rate for rate in self._rates_of(request) if above_s < rate.seconds <= up_to_s]
+        return max((self._find_rate_wait_s(rate, None, rate.requests // 2) for rate in rates), default=0.0)
+
+    def _find_rate_wait_s(self, rate: Rate, zone: Name | None, requests_max: int) -> float:
+        times = self._times.get((rate, zone), ())
+        return times[-requests_max] + rate.seconds - now() if len(times) >= requests_max else 0.0
 
     def _rates_of(self, request: Request) -> list[Rate]:
         kind = "writes of a zone" if request.is_write else "reads"

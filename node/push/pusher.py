@@ -41,6 +41,7 @@ from node.push.schedule import (
     negative_ttls_of,
     next_step,
     should_report_success,
+    summarize_report,
     verify_every_s,
 )
 from node.push.settings import PusherSettings
@@ -169,7 +170,7 @@ class Pusher:
             return Comparison([], [])
         async with self._diff_slots:
             with contextlib.closing(self._create_client(definition, self._settings)) as client:
-                client.pacer.is_background = True
+                client.pacer.work = "verifying"
                 return await compare(client, self._state(), definition, self._settings.attempt_s)
 
     def progress(self) -> tuple[PushProgress, ...]:
@@ -214,7 +215,11 @@ class Pusher:
 
         if former is not None and msgspec.structs.replace(former.target, zones=target.zones) == target:
             # One more domain must not cost the requests for hundreds.
-            kept = {zone: progress for zone, progress in former.zones.items() if target.covers(zone)}
+            kept = {
+                zone: progress
+                for zone, progress in former.zones.items()
+                if target.covers(zone) == former.target.covers(zone)
+            }
             schedule = dataclasses.replace(former, target=target, zones=kept)
             schedule.clear_backoff()
         else:
@@ -474,6 +479,7 @@ class Pusher:
             # Keep the replaced records that did not fit into this report for the next one.
             schedule.former = dict(islice(schedule.former.items(), 2 * FORMER_MAX, None))
             schedule.unreported = None
+            schedule.known_report = summarize_report(plan, failures_of(schedule), len(schedule.failed))
             schedule.reported_code = ""
             schedule.created_names = {}
             schedule.clear_backoff()

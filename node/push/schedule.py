@@ -5,7 +5,7 @@ same time: pushes are idempotent, and each replaces only the records that it has
 """
 
 import math
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Literal
 
@@ -60,6 +60,9 @@ Action = Literal["none", "report", "push", "verify"]
 repairs it. ``report`` repeats the report of a delivery that the log still lacks.
 """
 
+ReportSummary = tuple[int, tuple[tuple[Name, Name, int, str], ...], int]
+"""The plan of a delivery, its listed refusals without their texts, and the number of all its refusals."""
+
 
 @dataclass(slots=True)
 class TargetSchedule:
@@ -72,7 +75,7 @@ class TargetSchedule:
     """When the SOA serials are read again, which is a cheap way to notice other writers."""
     node: str = ""
     defined_index: int = 0
-    """The log index of the target's definition, not counting changes of only its list of zones."""
+    """The log index of the target's definition, not counting changes of only its zones while this node pushes."""
     client: PushClient | None = None
     """It is kept for what it has learned, such as the rates that are used up."""
     zones: dict[Name, ZoneProgress] = field(default_factory=dict)
@@ -80,12 +83,12 @@ class TargetSchedule:
     """Since when the target lacks a change and no node has delivered; None if it is up to date."""
     delivered: int = -1
     """``Delivery.applied_index`` when ``behind_since`` was set."""
-    seen_success: tuple[str, PushAttempt] | None = None
-    """The latest report of a success when ``next_step`` last looked."""
+    seen_attempt: PushAttempt | None = None
+    """The latest report when ``next_step`` last looked."""
     heard_at: float = -math.inf
     """When a node last reported that it is still working on the plan that the target lacks."""
-    adopted_success: tuple[str, PushAttempt] | None = None
-    """The last report whose refused records this node has taken over."""
+    known_report: ReportSummary | None = None
+    """The last delivery that this node has reported, or whose refused records it has taken over."""
     unlisted_plan: int = 0
     """The plan of that report if it had too many refused records to list, so that we must find them ourselves."""
     failures: int = 0
@@ -155,15 +158,16 @@ class TargetSchedule:
         """
         delivery = state.deliveries.get(self.target.name, Delivery())
         self.zones = {zone: self.zones.get(zone) or ZoneProgress() for zone in changes}
-        success = find_latest_success(delivery)
-        if success is not None and success != self.adopted_success:
-            if success[0] != self.node or self.adopted_success is None:
-                self._adopt_failures(delivery)
-            self.adopted_success = success
+        report = summarize_report(delivery.applied_index, delivery.failures, delivery.failed)
+        if report != self.known_report:
+            self.known_report = report
+            self._adopt_failures(delivery)
+            # Another node may have pushed under a definition that this one has never seen.
+            self.defined_index = TARGET.index_of(state, self.target.name)
         self.negative_ttls = {zone: ttl for zone, ttl in self.negative_ttls.items() if zone in changes}
 
         # What a new target lacks from before its creation is left to the full readings.
-        delivered = delivery.applied_index or TARGET.index_of(state, self.target.name)
+        delivered = delivery.applied_index or self.defined_index
         for zone, progress in self.zones.items():
             # Our last message may have arrived after that of another node, so the log proves nothing then.
             if progress.sent_plan is None:
@@ -201,6 +205,10 @@ class TargetSchedule:
             if self.problem is not None:
                 progress.proofs.retry_refused()
 
+    def may_have_overwritten(self, delivery: Delivery) -> bool:
+        """Return whether this node's last message may have arrived after that of a newer delivery."""
+        return self.sent_plan is not None and self.sent_plan < delivery.applied_index
+
     def is_urgent(self, progress: ZoneProgress) -> bool:
         """Return whether the zone has a refusal that may pass by itself, and has not lasted for long."""
         may_pass = any(error.kind == "retryable" for error in progress.failed.values())
@@ -234,10 +242,8 @@ class TargetSchedule:
         self.failed_retry_at = now + min(wait_s, verify_every_s(self, settings))
 
 
-def find_latest_success(delivery: Delivery) -> tuple[str, PushAttempt] | None:
-    """Return the node and the report that the delivery's list of refused records comes from, if that is known."""
-    successes = [(node, attempt) for node, attempt in delivery.attempts if attempt.ok]
-    return max(successes, key=lambda success: (success[1].index, success[1].at_ms), default=None)
+def summarize_report(plan: int, failures: Iterable[RecordFailure], failed: int) -> ReportSummary:
+    return plan, tuple((failure.zone, failure.name, failure.type, failure.code) for failure in failures), failed
 
 
 def iter_obsolete_warnings(schedule: TargetSchedule, state: State) -> Iterator[RecordKey]:
@@ -277,8 +283,8 @@ def next_step(
         node, assignment_order(members, schedule.target.name, delivery), delivery, reachable
     )
     if schedule.behind_since is None:
-        if schedule.sent_plan is not None and schedule.sent_plan < delivery.applied_index:
-            return "verify", schedule.retry_at  # this node's message may have arrived after the newer one
+        if schedule.may_have_overwritten(delivery):
+            return "verify", schedule.retry_at
         if earlier_nodes:  # only the first working node verifies a target that is up to date
             return "none", now
         return "verify", _find_verify_time(schedule, state)
@@ -294,17 +300,17 @@ def next_step(
 
 def _note_delivery(schedule: TargetSchedule, delivery: Delivery, plan: int, now: float) -> None:
     """Note since when the target lacks the plan, and when a node has last said that it is working on it."""
-    success = find_latest_success(delivery)
+    latest = delivery.latest_attempt
     if plan <= delivery.applied_index:
         schedule.behind_since = None
     elif schedule.behind_since is None or schedule.delivered != delivery.applied_index:
         schedule.behind_since = now
         schedule.heard_at = -math.inf
         schedule.next_sign_at = 0.0
-    elif success is not None and success != schedule.seen_success:
+    elif latest is not None and latest.ok and latest != schedule.seen_attempt:
         schedule.heard_at = now
     schedule.delivered = delivery.applied_index
-    schedule.seen_success = success
+    schedule.seen_attempt = latest
 
 
 def _find_retry_time(schedule: TargetSchedule, plan: int) -> float:
@@ -335,9 +341,8 @@ def should_report_success(schedule: TargetSchedule, delivery: Delivery, node: st
     ):
         return True
     last = dict(delivery.attempts).get(node)
-    reported = [(failure.zone, failure.name, failure.type, failure.code) for failure in delivery.failures]
-    current = [(failure.zone, failure.name, failure.type, failure.code) for failure in failures_of(schedule)]
-    changed = (reported, delivery.failed) != (current, len(schedule.failed))
+    reported = summarize_report(plan, delivery.failures, delivery.failed)
+    changed = reported != summarize_report(plan, failures_of(schedule), len(schedule.failed))
     return changed or delivery.applied_index < plan or last is None or not last.ok or last.index < plan
 
 

@@ -8,9 +8,9 @@ from typing import Any
 from node.push.delivery import SINGLE_TYPES, PushReplacement
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
-from node.push.providers.base import Provider, ProviderRow, host_text
+from node.push.providers.base import Provider, ProviderRow, grouped, host_text
 from node.zone.name import Name, to_text
-from node.zone.rrset import SOA, BadRdata, RRset, lowercase_names, rdata_texts, type_to_text
+from node.zone.rrset import SOA, BadRdata, lowercase_names, rdata_texts, type_to_text
 from node.zone.serial import add
 from node.zone.zone import serial_of, soa_with_serial
 
@@ -29,34 +29,26 @@ class PowerDns(Provider):
         super().__init__(url, token)
         self._has_listed = False
         """Whether the last reading listed the whole zone."""
+        self._settings: dict[Name, Any] = {}
+        """The settings and the serial that came with that reading. They serve only the first replacement after it."""
 
     def headers(self, token: str) -> dict[str, str]:
         return {"X-API-Key": token}
 
     async def serial(self, zone: Name) -> int | None:
         with self.parsing():
-            reply = await self.call("GET", _path(zone), zone=zone, query={"rrsets": "false"})
-            return int(reply.data["serial"])
+            return int((await self._read_settings(zone))["serial"])
 
     async def rows(self, zone: Name, name: Name | None) -> Iterable[ProviderRow]:
-        query = {} if name is None else {"rrset_name": to_text(name)}
+        data = await self._read_zone(zone, name)
         self._has_listed = name is None
-        reply = await self.call("GET", _path(zone), zone=zone, query=query)
-        return [
-            ProviderRow(
-                row["name"],
-                row["type"],
-                int(row["ttl"]),
-                [record["content"] for record in row["records"] if not record.get("disabled")],
-                source=row,
-            )
-            for row in reply.data["rrsets"]
-        ]
+        self._settings = {zone: {**data, "rrsets": None}}
+        return _rows(data)
 
     async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
         """Make the replacements, and let the secondaries of a primary zone know at once."""
         with self.parsing():
-            settings = (await self.call("GET", _path(zone), zone=zone, query={"rrsets": "false"})).data
+            settings = self._settings.pop(zone, None) or await self._read_settings(zone)
             is_primary = settings["kind"] in ("Master", "Primary")
             serial_rule = str(settings.get("soa_edit_api", "")).upper()
             # With SOA-EDIT, which is usual for signed zones, secondaries see a higher serial than the stored one.
@@ -77,6 +69,13 @@ class PowerDns(Provider):
                 PushError
             ):  # the change is made, and PowerDNS itself notices the serial within a minute
                 await self.call("PUT", f"{_path(zone)}/notify", zone=zone)
+
+    async def _read_zone(self, zone: Name, name: Name | None) -> Any:
+        query = {} if name is None else {"rrset_name": to_text(name)}
+        return (await self.call("GET", _path(zone), zone=zone, query=query)).data
+
+    async def _read_settings(self, zone: Name) -> Any:
+        return (await self.call("GET", _path(zone), zone=zone, query={"rrsets": "false"})).data
 
     async def _find_disabled(self, zone: Name, change: PushReplacement) -> dict[str, int]:
         """Return the disabled records, with their TTLs, that a replacement must send again or else would delete."""
@@ -111,15 +110,27 @@ class PowerDns(Provider):
         return [row for row in results if (row["zone"].lower(), row["name"].lower(), row["type"]) == identity]
 
     async def _raise_serial(self, zone: Name, served_serial: int) -> PushReplacement:
-        soa = (await self.read(zone, {(zone, SOA)})).get((zone, SOA))
-        if not isinstance(soa, RRset):
-            raise soa or self.no_zone(zone)
+        # This is no ``read``, which would forget the disabled records that the next replacements must keep.
+        key = zone, SOA
+        with self.parsing():
+            rows = grouped(zone, [key], _rows(await self._read_zone(zone, zone))).get(key)
+        soa = self.rrset(zone, key, rows) if rows else self.no_zone(zone)
+        if isinstance(soa, PushError):
+            raise soa
         serial = add(max(serial_of(soa), served_serial), 1)
         return PushReplacement(zone, SOA, soa, soa_with_serial(soa, serial))
 
 
 def _path(zone: Name) -> str:
     return f"{_SERVER}/zones/{to_text(zone).replace('/', '=2F')}"
+
+
+def _rows(data: Any) -> list[ProviderRow]:
+    rows = []
+    for rrset in data["rrsets"]:
+        texts = [record["content"] for record in rrset["records"] if not record.get("disabled")]
+        rows.append(ProviderRow(rrset["name"], rrset["type"], int(rrset["ttl"]), texts, source=rrset))
+    return rows
 
 
 def _change(replacement: PushReplacement, disabled: dict[str, int]) -> dict[str, Any]:

@@ -6,6 +6,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from msgspec import structs
 
 from node.api.table_sealing import seal_push_target, seal_table
 from node.cluster.cluster_tables import ClusterTables
@@ -101,8 +102,10 @@ async def find_used_settings(kind: str, *versions: dict[str, Any]) -> tuple[obje
             await asyncio.sleep(1)
             log.vote(f"192.0.2.{number}", up=False)
             await asyncio.sleep(6)
+        (schedule,) = nodes.pushers[FIRST]._schedules.values()
 
     target, settings = nodes.last_client_arguments[FIRST]
+    target = structs.replace(target, zones=schedule.target.zones)  # a change of only the zones keeps the client
     return world.last_receiver, target, credential(target, settings)
 
 

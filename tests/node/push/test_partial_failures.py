@@ -249,7 +249,9 @@ def test_zone_that_makes_the_server_fail_does_not_stop_the_others(monkeypatch: p
     async def scenario(nodes: PusherNodes) -> None:
         await until(nodes.is_synced, "synced")
         monkeypatch.setattr(MemoryClient, "read", read_or_fail)
-        nodes.log.do(PutService(service("192.0.2.2")))
+        nodes.log.do(PutService(service("192.0.2.1", "192.0.2.2")))
+        nodes.log.vote("192.0.2.1", up=False)
+        nodes.log.vote("192.0.2.2", up=True)
         nodes.log.vote("192.0.2.8", up=False, fqdn=OTHER_WWW)
         await until(lambda: nodes.server.rdatas() == addresses("192.0.2.2"), "pushed", 5)
         await asyncio.sleep(30)

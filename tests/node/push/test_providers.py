@@ -471,6 +471,26 @@ def test_powerdns_server(tmp_path: Any) -> None:
         result = deliver_to(target, *(desired("192.0.2.9", name=name) for name in names), token=server.api_key)
         assert list(result.failed) == [(from_text("taken", ZONE), A)]
         assert ["192.0.2.9"] == server.ask("free.example.org") == server.ask("zfree.example.org")
+        own = desired("192.0.2.9", name="taken")
+        assert deliver_to(target, own, token=server.api_key, own="name").failed == {}
+        assert server.ask("taken.example.org") == ["192.0.2.9"]
+
+        url = f"{target.url}/api/v1/servers/localhost/zones/example.org."
+        headers = {"X-API-Key": server.api_key}
+        disabled = {"content": "198.51.100.7", "disabled": True}
+        row = {
+            "name": "www.example.org.",
+            "type": "A",
+            "ttl": 60,
+            "changetype": "REPLACE",
+            "records": [disabled],
+        }
+        requests.patch(url, json={"rrsets": [row]}, headers=headers, timeout=30).raise_for_status()
+        push(target, desired("192.0.2.1"), token=server.api_key)
+        push(target, desired(known=("192.0.2.1",)), token=server.api_key)
+        rrsets = requests.get(url, headers=headers, timeout=30).json()["rrsets"]
+        assert [rrset["records"] for rrset in rrsets if rrset["name"] == row["name"]] == [[disabled]]
+
         with pytest.raises(PushError) as caught:
             push(target, desired("192.0.2.1"), token="wrong")
         assert caught.value.code == "token"

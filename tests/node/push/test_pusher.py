@@ -787,3 +787,42 @@ def test_constant_changes_do_not_starve_a_slow_first_push(monkeypatch: pytest.Mo
         assert nodes.log.delivered() > 0
 
     run_pushers(scenario, with_two_services())
+
+
+@pytest.mark.parametrize("is_seen", [False, True])
+def test_zone_that_returns_to_a_target_gets_what_it_has_missed(is_seen: bool) -> None:
+    """A node that catches up with the log sees only the last definition."""
+    other_zone = from_text("example.net")
+    other_service = replace(service("192.0.2.9", fqdn=from_text("www", other_zone)), zone=other_zone)
+    log = with_target("192.0.2.1", "192.0.2.2", zones=(ZONE, other_zone))
+    log.do(PutService(other_service))
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        listeners = log.listeners
+        log.listeners = listeners if is_seen else []
+        log.do(TARGET.put(target(zones=(other_zone,))))
+        log.vote("192.0.2.1", up=False)
+        log.do(ReportPush("far", SECOND, log.state.index, ok=True))
+        log.listeners = listeners
+        log.do(TARGET.put(target(zones=(ZONE, other_zone))))
+        nodes.server.unreachable_for = {SECOND, THIRD}
+        await until(nodes.is_synced, "synced")
+        assert nodes.server.rdatas() == addresses("192.0.2.2")
+
+    run_pushers(scenario, log)
+
+
+def test_refused_name_stays_reported_if_its_node_fails_before_another_takes_over() -> None:
+    """The failure replaces that node's report of a success in the log."""
+
+    async def scenario(nodes: PusherNodes) -> None:
+        nodes.server.refused = {WWW}
+        await until(nodes.reports, "reported")
+        nodes.server.unreachable_for = {FIRST}
+        await until(lambda: not all(report.ok for report in nodes.reports()), "failed")
+        nodes.log.vote("192.0.2.8", up=False, fqdn=SHOP)
+        await asyncio.sleep(10)
+
+    reports = run_pushers(scenario, with_two_services()).reports()
+    assert {report.failed for report in reports if report.ok} == {1}

@@ -86,13 +86,24 @@ class Cloudflare(RecordProvider):
             body["ttl"] = ttl
         await self.call("PATCH", f"{await self.zone_path(zone)}/{row.id}", body=body)
 
-    async def remove(self, zone: Name, row: ProviderRow, *, is_last: bool) -> None:
+    async def remove(self, zone: Name, row: ProviderRow, neighbours: Sequence[ProviderRow]) -> None:
         path = await self.zone_path(zone)
-        host = row.source["name"]
-        if is_last and row.source.get("proxied") and not await self._find_notes(zone, host):
+        if row.source.get("proxied"):
+            await self._keep_proxy(zone, row, neighbours)
+        await self.call("DELETE", f"{path}/{row.id}")
+
+    async def _keep_proxy(self, zone: Name, leaving: ProviderRow, neighbours: Sequence[ProviderRow]) -> None:
+        """Keep a name proxied without this record, which also hides the addresses that are not proxied themselves."""
+        if any(row.type == leaving.type and row.source.get("proxied") for row in neighbours):
+            return
+        path = await self.zone_path(zone)
+        for row in neighbours:
+            if not row.source.get("proxied"):
+                await self.call("PATCH", f"{path}/{row.id}", body={"proxied": True, "ttl": _AUTOMATIC_TTL})
+        host = leaving.source["name"]
+        if not neighbours and not await self._find_notes(zone, host):
             note = {"type": "TXT", "name": _note_name(zone), "content": f'"{host}"', "ttl": _AUTOMATIC_TTL}
             await self.call("POST", path, zone=zone, body=note)
-        await self.call("DELETE", f"{path}/{row.id}")
 
     async def _find_notes(self, zone: Name, host: str) -> list[Any]:
         notes = await self._list(zone, {"name": _note_name(zone), "type": "TXT"})

@@ -38,7 +38,7 @@ class DigitalOcean(RecordProvider):
     async def update(self, zone: Name, row: ProviderRow, ttl: int, text: str) -> None:
         await self.call("PATCH", f"{_path(zone)}/{row.id}", body={"type": row.type, "data": text, "ttl": ttl})
 
-    async def remove(self, zone: Name, row: ProviderRow, *, is_last: bool) -> None:  # noqa: ARG002
+    async def remove(self, zone: Name, row: ProviderRow, neighbours: Sequence[ProviderRow]) -> None:  # noqa: ARG002
         await self.call("DELETE", f"{_path(zone)}/{row.id}")
 
 

@@ -106,7 +106,7 @@ class Dynu(RecordProvider):
             partial(self._post_record, f"{await self.zone_path(zone)}/record/{row.id}", body), ttl
         )
 
-    async def remove(self, zone: Name, row: ProviderRow, *, is_last: bool) -> None:  # noqa: ARG002
+    async def remove(self, zone: Name, row: ProviderRow, neighbours: Sequence[ProviderRow]) -> None:  # noqa: ARG002
         if row.id == _DOMAIN_ID:
             await self._change_domain(zone, {_SWITCHES[row.type]: False}, row.ttl)
         else:

@@ -29,8 +29,8 @@ class RecordProvider(Provider):
         """Give a record this TTL and this value, and keep its other settings."""
         raise NotImplementedError
 
-    async def remove(self, zone: Name, row: ProviderRow, *, is_last: bool) -> None:
-        """Remove a record, which may be the last of its name. A missing one is no error."""
+    async def remove(self, zone: Name, row: ProviderRow, neighbours: Sequence[ProviderRow]) -> None:
+        """Remove a record; ``neighbours`` are the records that stay at its name. A missing one is no error."""
         raise NotImplementedError
 
     def parse_rdata(self, zone: Name, type_: int, text: str) -> bytes:
@@ -61,7 +61,7 @@ class RecordProvider(Provider):
             await self.add(zone, change.key, ttl, text, neighbours)
         for row in surplus[len(missing) :]:
             neighbours.remove(row)
-            await self.remove(zone, row, is_last=not neighbours)
+            await self.remove(zone, row, neighbours)
         for row in kept:
             if TTL_OPEN not in (ttl, row.ttl) and row.ttl != ttl:
                 rdata = self.parse_rdata(zone, change.type, row.texts[0])

@@ -185,6 +185,19 @@ def test_proxy_of_cloudflare_survives_an_empty_answer(is_proxied: bool) -> None:
     assert set(account.fake.rrsets) == {WWW_KEY, ("shop.example.org", "A")}
 
 
+@pytest.mark.parametrize("other", [("A", "192.0.2.2"), ("AAAA", "2001:db8::2")], ids=str)
+def test_name_stays_proxied_without_its_only_proxied_record(other: tuple[str, str]) -> None:
+    """Cloudflare hides all addresses of a name as long as one of them is proxied."""
+    account = with_old_address("cloudflare")
+    account.fake.proxied = {"www.example.org"}
+    type_, text = other
+    record = {"name": "www", "type": type_, "content": text, "ttl": 3600, "proxied": False}
+    account.fake.answer("POST", "/zones/zone1/dns_records", {}, record)
+    assert account.deliver(WITHDRAWAL).failed == {}
+    assert account.fake.rrsets == {("www.example.org", type_): (1, [text])}
+    assert account.fake.proxied == {"www.example.org"}
+
+
 def test_addresses_take_over_the_proxy_of_a_cname_at_cloudflare() -> None:
     account = with_cname("cloudflare")
     account.fake.proxied = {"www.example.org"}

@@ -40,8 +40,11 @@ class Cloudflare(RecordProvider):
     open_ttl = _AUTOMATIC_TTL_S
 
     def status_of(self, status: int, data: Any) -> int:
-        """Return the status; the body shows whether the request succeeded."""
-        if not isinstance(data, dict) or data.get("success") is not False:
+        """Return the status; the body shows whether the request succeeded.
+
+        A request to wait or an outage can have the same code as a missing right, so there the status counts.
+        """
+        if status >= 429 or not isinstance(data, dict) or data.get("success") is not False:
             return status
         codes = {error.get("code") for error in data.get("errors") or () if isinstance(error, dict)}
         if codes & _BAD_TOKEN_CODES:

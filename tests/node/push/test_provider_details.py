@@ -242,6 +242,8 @@ def test_refused_write_fails_only_its_records(
         ("gandi", (429, {}, None), "rate"),
         ("gandi", (503, {}, None), "server-failure"),
         ("cloudflare", (429, {}, {"success": False, "errors": [{"code": 971}]}), "rate"),
+        ("cloudflare", (429, {}, {"success": False, "errors": [{"code": 10000}]}), "rate"),
+        ("cloudflare", (503, {}, {"success": False, "errors": [{"code": 10001}]}), "server-failure"),
         ("route53", (429, {}, None), "rate"),
         ("route53", (400, {}, b"<E><Error><Code>Throttling</Code></Error></E>"), "rate"),
     ],

@@ -4,6 +4,8 @@ Its batch request deletes before it adds and is not published atomically, so rec
 """
 
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from encodings.punycode import punycode_decode
 from typing import Any
 from urllib.parse import quote
 
@@ -52,12 +54,15 @@ class Cloudflare(RecordProvider):
         return 403 if codes & _FORBIDDEN_CODES else max(status, 400)
 
     async def look_up_path(self, zone: Name) -> str:
-        reply = await self.call("GET", "/zones", zone=zone, query={"name": host_text(zone)})
-        if not reply.data["result"]:
-            raise self.no_zone(zone)
-        # Another account of the user may have the same zone, as a copy that nobody asks.
-        found = min(reply.data["result"], key=lambda row: row.get("status") != "active")
-        return f"/zones/{_id(found)}/dns_records"
+        """Cloudflare keeps the names of zones in Unicode, and does not always find them by their A-labels."""
+        host = host_text(zone)
+        for name in dict.fromkeys((host, ".".join(map(_decode_label, host.split("."))))):
+            reply = await self.call("GET", "/zones", zone=zone, query={"name": name})
+            if reply.data["result"]:
+                # Another account of the user may have the same zone, as a copy that nobody asks.
+                found = min(reply.data["result"], key=lambda row: row.get("status") != "active")
+                return f"/zones/{_id(found)}/dns_records"
+        raise self.no_zone(zone)
 
     async def rows(self, zone: Name, name: Name | None) -> Iterable[ProviderRow]:
         records = await self._list(zone, {} if name is None else {"name": host_text(name)})
@@ -116,6 +121,15 @@ class Cloudflare(RecordProvider):
         query = {**wanted, "per_page": 1_000}
         pages = self.pages(await self.zone_path(zone), zone=zone, query=query, next_page=_next_page)
         return [row async for page in pages for row in page.data["result"]]
+
+
+def _decode_label(label: str) -> str:
+    """Return an A-label in Unicode, and any other label as it is."""
+    with suppress(UnicodeError):
+        if label.startswith("xn--"):
+            decoded = punycode_decode(label.removeprefix("xn--"), "strict")
+            return decoded if decoded.isprintable() else label
+    return label
 
 
 def _note_name(zone: Name) -> str:

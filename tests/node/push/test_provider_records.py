@@ -3,6 +3,7 @@
 import pytest
 
 from node.push.desired_rrsets import DesiredRRset
+from node.zone.name import from_text
 from node.zone.rrset import CNAME, A
 from tests.support.push.memory_target import WWW, rrset
 from tests.support.push.provider_account import ProviderAccount
@@ -55,6 +56,15 @@ def test_ttl_is_lowered_to_the_maximum(kind: str) -> None:
     assert account.deliver(record).failed == {}
     assert account.fake.served(*WWW_KEY)[0] == min(3_000_000, account.fake.ttl_max)
     assert account.deliver(record).replaced == []
+
+
+@pytest.mark.parametrize("kind", FAKES)
+def test_zone_with_a_name_outside_ascii_is_found(kind: str) -> None:
+    account = ProviderAccount(kind)
+    account.fake.add_zone("xn--bcher-kva.example")
+    record = desired("192.0.2.1", name="www.bücher.example.")
+    assert account.deliver(record, zone=from_text("bücher.example")).failed == {}
+    assert account.texts("www.xn--bcher-kva.example") == ["192.0.2.1"]
 
 
 def test_name_that_hetzner_cannot_have_concerns_only_its_record() -> None:

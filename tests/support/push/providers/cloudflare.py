@@ -17,8 +17,9 @@ class FakeCloudflare(RecordFake):
     """A user has 1,200 requests in five minutes; one more blocks all requests for five minutes.
 
     Source: developers.cloudflare.com, with its pages on rate limits, on batch record changes and on records with the
-    same name, and the API's schema. The codes 971, 1004 and 9021 are from the reports of users. The other codes, the
-    paid plans' quota, the largest page and that an update can change the type are assumptions.
+    same name, and the API's schema. The codes 971, 1004 and 9021 are from the reports of users, as is that a zone
+    is found only by its name in Unicode. The other codes, the paid plans' quota, the largest page and that an update
+    can change the type are assumptions.
     """
 
     prefix = "/client/v4"
@@ -78,9 +79,9 @@ class FakeCloudflare(RecordFake):
     def route(self, method: str, parts: list[str], query: dict[str, str], body: Any) -> Answer:
         if parts == ["zones"]:
             rows = [
-                {"id": f"zone{number}", "name": zone, "status": "active"}
+                {"id": f"zone{number}", "name": name, "status": "active"}
                 for zone, number in self.zones.items()
-                if query.get("name", zone) == zone
+                if query.get("name", name := zone.encode().decode("idna")) == name
             ]
             return self._list(rows, query | {"per_page": str(min(int(query.get("per_page", 20)), 50))})
         zone = next(

@@ -87,11 +87,9 @@ class Dynu(RecordProvider):
 
     async def add(self, zone: Name, key: Key, ttl: int, text: str, neighbours: Sequence[ProviderRow]) -> None:  # noqa: ARG002
         type_ = type_to_text(key[1])
-        path = await self.zone_path(zone)
-        # An address of the domain that we have turned off returns as such, since its wildcard may depend on it.
-        if key[0] == zone and type_ in _SWITCHES and (await self._ask(zone, path)).get(_FIELDS[type_]) == text:
-            await self._write(partial(self._change_domain, zone, {_SWITCHES[type_]: True}), ttl)
+        if await self._restore_own_address(zone, key[0], type_, ttl, text):
             return
+        path = await self.zone_path(zone)
         body = _body(node_text(key[0], zone, apex=""), type_, text, group="")
         await self._write(partial(self._post_record, f"{path}/record", body), ttl)
 
@@ -99,9 +97,11 @@ class Dynu(RecordProvider):
         if row.id == _DOMAIN_ID:
             await self._write(partial(self._change_domain, zone, {_FIELDS[row.type]: text}), ttl)
             return
-        body = _body(
-            node_text(from_text(row.name), zone, apex=""), row.type, text, row.source.get("group") or ""
-        )
+        name = from_text(row.name)
+        if text not in row.texts and await self._restore_own_address(zone, name, row.type, ttl, text):
+            await self.remove(zone, row, ())
+            return
+        body = _body(node_text(name, zone, apex=""), row.type, text, row.source.get("group") or "")
         await self._write(
             partial(self._post_record, f"{await self.zone_path(zone)}/record/{row.id}", body), ttl
         )
@@ -111,6 +111,19 @@ class Dynu(RecordProvider):
             await self._change_domain(zone, {_SWITCHES[row.type]: False}, row.ttl)
         else:
             await self.call("DELETE", f"{await self.zone_path(zone)}/record/{row.id}")
+
+    async def _restore_own_address(self, zone: Name, name: Name, type_: str, ttl: int, text: str) -> bool:
+        """Turn on the domain's own address if it is the wanted one, and return whether it is.
+
+        A record would use up the quota, and leave the wildcard alias off.
+        """
+        if name != zone or type_ not in _SWITCHES:
+            return False
+        domain = await self._ask(zone, await self.zone_path(zone))
+        if domain.get(_FIELDS[type_]) != text:
+            return False
+        await self._write(partial(self._change_domain, zone, {_SWITCHES[type_]: True}), ttl)
+        return True
 
     async def _write(self, send: Callable[[int], Awaitable[int]], ttl: int) -> None:
         """Call ``send`` with a TTL that Dynu accepts, and learn the minimum from the TTL that it has stored."""

@@ -143,6 +143,18 @@ def test_own_address_of_a_domain_at_dynu_leaves_and_returns() -> None:
     assert account.fake.domains["example.org"] == settings
 
 
+def test_own_address_of_a_domain_at_dynu_returns_in_a_failover() -> None:
+    """If it took the place of a record, the wildcard would stay off, and a full account would refuse that record."""
+    account = ProviderAccount("dynu")
+    account.fake.records_max = 1
+    account.fake.set_apex("192.0.2.1", has_wildcard=True)
+    both = ("192.0.2.1", "192.0.2.2")
+    for texts in (both, both[1:], both[:1], both):
+        assert account.deliver(desired(*texts, known=both, name="@", ttl=90)).failed == {}
+        assert account.texts("example.org") == list(texts)
+    assert account.texts("any.example.org") == ["192.0.2.1"]
+
+
 @pytest.mark.parametrize("kind", FAKES)
 def test_cname_in_the_way_is_reported(kind: str) -> None:
     account = with_cname(kind)

@@ -1,6 +1,7 @@
 """Client for the PowerDNS API."""
 
 import asyncio
+import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Any
@@ -10,13 +11,21 @@ from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.providers.base import Provider, ProviderRow, grouped, host_text
 from node.zone.name import Name, to_text
-from node.zone.rrset import SOA, BadRdata, lowercase_names, rdata_texts, type_to_text
+from node.zone.rrset import SOA, BadRdata, lowercase_names, rdata_to_text, type_to_text
 from node.zone.serial import add
 from node.zone.zone import serial_of, soa_with_serial
 
 _SERVER = "/api/v1/servers/localhost"
 _SEARCH_RESULTS_MAX = 10_000
 """A search also finds the records that point to the name."""
+_FIELDS_BEFORE_BYTES = {
+    **dict.fromkeys(("CDNSKEY", "CDS", "CERT", "DNSKEY", "DS", "KEY", "SMIMEA", "TLSA", "ZONEMD"), 3),
+    "DHCID": 0,
+    "SSHFP": 2,
+}
+"""The types that end with bytes in hexadecimal or Base64, and the number of their other fields."""
+_PLAIN_PARAMETER = re.compile(r'(?<= )(mandatory|alpn|port|ipv[46]hint)="([^" \\]+)"')
+_LOC_DEFAULTS = ("1.00m", "10000.00m", "10.00m")
 
 
 class PowerDns(Provider):
@@ -133,11 +142,30 @@ def _rows(data: Any) -> list[ProviderRow]:
     return rows
 
 
+def _format_rdata(type_: int, rdata: bytes) -> str:
+    """Write a record as PowerDNS does, because its API refuses any other spelling."""
+    text = rdata_to_text(type_, rdata)
+    mnemonic = type_to_text(type_)
+    if mnemonic in ("HTTPS", "SVCB"):
+        return _PLAIN_PARAMETER.sub(r"\1=\2", text)
+    fields = text.split(" ")
+    if fields[0] == r"\#":  # the generic form has other fields
+        return text
+    if mnemonic == "CERT":  # with numbers for the type and the algorithm
+        fields[0] = str(int.from_bytes(rdata[:2]))
+        fields[2] = str(rdata[4])
+    if mnemonic == "LOC" and len(fields) == 9:  # the size and the precisions are left out
+        fields += _LOC_DEFAULTS
+    count = _FIELDS_BEFORE_BYTES.get(mnemonic, len(fields))
+    return " ".join([*fields[:count], "".join(fields[count:])]).rstrip()
+
+
 def _change(replacement: PushReplacement, disabled: dict[str, int]) -> dict[str, Any]:
     row: dict[str, Any] = {"name": to_text(replacement.name), "type": type_to_text(replacement.type)}
     records = [{"content": text, "disabled": True} for text in disabled]
     if replacement.after is not None:
-        records += [{"content": text, "disabled": False} for text in rdata_texts(replacement.after)]
+        texts = [_format_rdata(replacement.type, rdata) for rdata in replacement.after.rdatas]
+        records += [{"content": text, "disabled": False} for text in texts]
         return {**row, "changetype": "REPLACE", "ttl": replacement.after.ttl, "records": records}
     if disabled:
         return {**row, "changetype": "REPLACE", "ttl": max(disabled.values()), "records": records}

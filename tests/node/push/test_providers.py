@@ -3,8 +3,10 @@
 import asyncio
 import contextlib
 import time
+from collections.abc import Iterator
 from datetime import UTC, datetime
 from email.utils import formatdate
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -496,3 +498,32 @@ def test_powerdns_server(tmp_path: Any) -> None:
         assert caught.value.code == "token"
     finally:
         server.stop()
+
+
+@pytest.fixture(name="powerdns")
+def _powerdns(tmp_path: Path) -> Iterator[Target]:
+    server = PowerDns(tmp_path / "pdns")
+    server.start()
+    yield Target("far", "powerdns", url=f"http://127.0.0.1:{server.api_port}", token="far")
+    server.stop()
+
+
+@pytest.mark.live
+def test_powerdns_server_gets_records_in_its_own_spelling(powerdns: Target) -> None:
+    records = [
+        ("HTTPS", "1 . alpn=h2,h3"),
+        ("HTTPS", "1 . mandatory=alpn alpn=h2 no-default-alpn port=8443 ipv4hint=192.0.2.1,192.0.2.2"),
+        ("SVCB", '1 example.net. ech=AAT+DQAA ipv6hint=2001:db8::1 key667="a port=1"'),
+        ("TLSA", f"3 0 0 {'ab' * 100}"),
+        ("SMIMEA", f"3 0 0 {'ab' * 100}"),
+        ("CDNSKEY", f"257 3 13 {'abcd' * 22}"),
+        ("CERT", f"PKIX 1 RSASHA256 {'abcd' * 22}"),
+        ("DHCID", "abcd" * 12),
+        ("LOC", "52 22 23 N 4 53 32 E -2m"),
+        ("LOC", "52 22 23 N 4 53 32 E -2m 20m"),
+        ("TXT", '"1 . alpn=" "a b"'),
+    ]
+    rrsets = [rrset(f"name{number}", *record) for number, record in enumerate(records)]
+    wanted = [DesiredRRset(each.name, each.type, 60, each.rdatas) for each in rrsets]
+    assert deliver_to(powerdns, *wanted, token=PowerDns.api_key).failed == {}
+    assert push(powerdns, *wanted, token=PowerDns.api_key) == ()

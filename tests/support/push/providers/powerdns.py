@@ -14,7 +14,8 @@ class FakePowerDns(Fake):
     """PowerDNS has no rates or quotas. A request is one transaction, whose changes are made in their order.
 
     Source: ``pdns/ws-auth.cc`` and ``docs/http-api`` in the repository PowerDNS/pdns. The stand-in lacks the change
-    types EXTEND and PRUNE, as older servers do. It takes every type that dnspython knows.
+    types EXTEND and PRUNE, as older servers do. It takes every type and spelling that dnspython knows, so a test with
+    a real server checks the spelling.
     """
 
     header = ("X-API-Key", TOKEN)

@@ -63,7 +63,10 @@ class PowerDns(Provider):
             # With SOA-EDIT, which is usual for signed zones, secondaries see a higher serial than the stored one.
             served_serial = int(settings.get("edited_serial", settings["serial"]))
             is_edited = served_serial != settings["serial"]
-            rows = [_change(change, await self._find_disabled(zone, change)) for change in replacements]
+            rows = [
+                _change(change, await self._find_disabled(zone, change), self._list_comments(change.key))
+                for change in replacements
+            ]
         # The rule INCREASE adds 1 to the stored serial, which may leave the served one as it is.
         raises_serial = serial_rule == "DEFAULT" or (serial_rule == "INCREASE" and not is_edited)
         # A zone from "pdnsutil load-zone" lacks SOA-EDIT-API. If it kept its old serial, its secondaries would
@@ -71,7 +74,7 @@ class PowerDns(Provider):
         if is_primary and serial_rule == "EPOCH":
             await asyncio.sleep(1)  # two changes in one second would get the same serial
         elif is_primary and not raises_serial:
-            rows.append(_change(await self._raise_serial(zone, served_serial), {}))
+            rows.append(_change(await self._raise_serial(zone, served_serial), {}, []))
         await self.call("PATCH", _path(zone), zone=zone, body={"rrsets": rows})
         if is_primary:
             with suppress(
@@ -104,6 +107,9 @@ class PowerDns(Provider):
                 if record.get("disabled") and rdata not in wanted:
                     disabled[record["content"]] = int(record["ttl"])
         return disabled
+
+    def _list_comments(self, key: Key) -> list[Any]:
+        return [comment for row in self.last_rows.get(key, ()) for comment in row.source.get("comments", ())]
 
     async def _search(self, zone: Name, key: Key) -> list[Any]:
         """Return the records of an RRset. Before version 5, the listing of one name lacks the disabled ones."""
@@ -160,7 +166,7 @@ def _format_rdata(type_: int, rdata: bytes) -> str:
     return " ".join([*fields[:count], "".join(fields[count:])]).rstrip()
 
 
-def _change(replacement: PushReplacement, disabled: dict[str, int]) -> dict[str, Any]:
+def _change(replacement: PushReplacement, disabled: dict[str, int], comments: list[Any]) -> dict[str, Any]:
     row: dict[str, Any] = {"name": to_text(replacement.name), "type": type_to_text(replacement.type)}
     records = [{"content": text, "disabled": True} for text in disabled]
     if replacement.after is not None:
@@ -169,4 +175,6 @@ def _change(replacement: PushReplacement, disabled: dict[str, int]) -> dict[str,
         return {**row, "changetype": "REPLACE", "ttl": replacement.after.ttl, "records": records}
     if disabled:
         return {**row, "changetype": "REPLACE", "ttl": max(disabled.values()), "records": records}
+    if comments:  # PowerDNS deletes them with the last record, unless they are sent again
+        return {**row, "changetype": "REPLACE", "ttl": 0, "records": [], "comments": comments}
     return {**row, "changetype": "DELETE"}

@@ -527,3 +527,18 @@ def test_powerdns_server_gets_records_in_its_own_spelling(powerdns: Target) -> N
     wanted = [DesiredRRset(each.name, each.type, 60, each.rdatas) for each in rrsets]
     assert deliver_to(powerdns, *wanted, token=PowerDns.api_key).failed == {}
     assert push(powerdns, *wanted, token=PowerDns.api_key) == ()
+
+
+@pytest.mark.live
+def test_comments_at_powerdns_server_survive_an_empty_answer(powerdns: Target) -> None:
+    url = f"{powerdns.url}/api/v1/servers/localhost/zones/example.org."
+    headers = {"X-API-Key": PowerDns.api_key}
+    comments = [{"content": "ask the web team", "account": "ann", "modified_at": 1_700_000_000}]
+    row = {"name": "shop.example.org.", "type": "A", "changetype": "REPLACE", "comments": comments}
+    push(powerdns, desired("192.0.2.1", name="shop"), token=PowerDns.api_key)
+    requests.patch(url, json={"rrsets": [row]}, headers=headers, timeout=30).raise_for_status()
+
+    for texts in ((), ("192.0.2.2",)):
+        push(powerdns, desired(*texts, known=("192.0.2.1",), name="shop"), token=PowerDns.api_key)
+    rrsets = requests.get(url, headers=headers, timeout=30).json()["rrsets"]
+    assert [rrset["comments"] for rrset in rrsets if rrset["name"] == row["name"]] == [comments]

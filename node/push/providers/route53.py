@@ -137,11 +137,17 @@ class Route53(Provider):
         """Return the path of the public hosted zone."""
         query = {"dnsname": _name_text(zone), "maxitems": "100"}
         reply = await self.call("GET", f"{_BASE}/hostedzonesbyname", zone=zone, query=query)
-        for row in _child(reply.data, "HostedZones"):
-            is_private = row.findtext("{*}Config/{*}PrivateZone") == "true"
-            if from_text(_name(row)) == zone and not is_private:
-                return f"{_BASE}/hostedzone/{_text(row, 'Id').rpartition('/')[2]}"
-        raise self.no_zone(zone)
+        ids = [
+            _text(row, "Id").rpartition("/")[2]
+            for row in _child(reply.data, "HostedZones")
+            if from_text(_name(row)) == zone and row.findtext("{*}Config/{*}PrivateZone") != "true"
+        ]
+        if not ids:
+            raise self.no_zone(zone)
+        if len(ids) > 1:
+            text = f"Route 53 has several public zones {to_text(zone)} ({', '.join(ids)}); keep only the delegated one"
+            raise PushError("permanent", "several-zones", text, scope="zone")
+        return f"{_BASE}/hostedzone/{ids[0]}"
 
     async def rows(self, zone: Name, name: Name | None) -> Iterable[ProviderRow]:
         path = f"{await self.zone_path(zone)}/rrset"

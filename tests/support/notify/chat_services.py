@@ -306,7 +306,7 @@ class Telegram(ChatService):
     def handle(self, request: ChatRequest) -> ChatReply:
         if request.path.endswith("/getUpdates"):  # they are kept for a day
             return ChatReply(200, {"ok": True, "result": []})
-        text = unescape(re.sub("</?b>", "", request.fields["text"]))
+        text = unescape(re.sub("<[^>]*>", "", request.fields["text"]))
         if len(text) > 4_096:
             return ChatReply(400, {"ok": False, "description": "Bad Request: message is too long"})
         return self.post(text, {"ok": True, "result": {}})

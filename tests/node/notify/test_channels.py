@@ -28,11 +28,11 @@ from urllib3.exceptions import InsecureRequestWarning
 from node.dns.worker.process import start_ticks
 from node.notify import chat, chat_requests, mail, program, webhook
 from node.notify.chat import is_supported, send_chat
-from node.notify.mail import PartlyAcceptedError, build_message, send_mail
+from node.notify.mail import build_message, send_mail
 from node.notify.program import run_script
 from node.notify.settings import Chat, Mail, Script, Webhook
 from node.notify.webhook import send_webhook
-from node.state.notification import Notification, NotificationError, local_event
+from node.state.notification import Notification, NotificationError, PartlyAcceptedError, local_event
 from node.state.state import Event
 from node.util.http_client import HttpError, Limits, fetch
 from tests.support.notify.chat_server import ChatServer

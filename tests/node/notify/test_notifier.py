@@ -12,7 +12,6 @@ from structlog.testing import capture_logs
 
 from node.health.check import Check
 from node.health.service import Endpoint, Service
-from node.notify.mail import PartlyAcceptedError
 from node.notify.muting import MutedEvents
 from node.notify.notifier import Notifier, send
 from node.notify.schedule import assignment_order
@@ -20,7 +19,13 @@ from node.notify.settings import Chat, NotifierSettings, Receiver, Script, Subsc
 from node.state.apply.notification_progress import RECEIVERS_MAX
 from node.state.model.command import CastVotes, ChangeZone, Command, HealthVote, PutService, PutZone
 from node.state.model.command_types import PutRRset, ReportNotification, SetMaintenance
-from node.state.notification import Notification, NotificationError, has_lost_alert, local_event
+from node.state.notification import (
+    Notification,
+    NotificationError,
+    PartlyAcceptedError,
+    has_lost_alert,
+    local_event,
+)
 from node.state.state import State
 from node.util.faults import faults
 from node.zone.name import from_text

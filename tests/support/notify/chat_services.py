@@ -267,10 +267,16 @@ class RocketChat(ChatService):
 class Signal(ChatService):
     """Source: github.com/bbernhard/signal-cli-rest-api, "POST /v2/send". It documents no rates and no limit of size."""
 
+    has_lost_member = False
+    """Whether a member of the group has left Signal. The others still get the message."""
+
     def handle(self, request: ChatRequest) -> ChatReply:
         if not request.fields.get("recipients"):
             return ChatReply(400, {"error": "please provide at least one recipient"})
-        return self.post(request.fields["message"], {"timestamp": "1"}, 201)
+        errors = (
+            {"errors": {"recipients": [{"reason": "UNREGISTERED_FAILURE"}]}} if self.has_lost_member else {}
+        )
+        return self.post(request.fields["message"], {"timestamp": "1", **errors}, 201)
 
 
 class Slack(ChatService):

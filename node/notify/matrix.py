@@ -21,6 +21,7 @@ def adapt_matrix(plugin: Any) -> None:
     """Prepare a new plugin. Its ``notify`` then raises ``ValueError`` instead of sending without encryption."""
     plugin.default_cache_expiry_sec = _CACHE_S
     vars(plugin).update(
+        rooms_of_url=tuple(plugin.rooms),
         _logout=lambda: None,  # it would log out in whichever thread drops it, even in the event loop
         # Only the verification of the device needs its keys before the room is known.
         _e2ee_setup=lambda: not plugin.autoverify or _publish_keys(plugin),
@@ -36,6 +37,8 @@ def begin_matrix_message(plugin: Any) -> None:
     plugin.transaction_id = time.time_ns()
     # If the server has not named the account, Apprise has only guessed its domain.
     plugin.home_server = plugin.user_id and plugin.home_server
+    # Without a room in the URL, Apprise would keep the rooms that the account was in at the first message.
+    plugin.rooms = list(plugin.rooms_of_url)
 
 
 def _derive_keys(plugin: Any) -> Any:

@@ -198,6 +198,20 @@ def test_only_an_alarm_that_replaces_a_warning_says_so(severities: tuple[Any, ..
     assert escalations == ([False, True, False] if "warning" in severities else [False, False])
 
 
+@pytest.mark.parametrize("is_delivered", [False, True])
+def test_escalation_is_announced_once_across_a_restart(tmp_path: Path, is_delivered: bool) -> None:
+    nodes = Nodes(tmp_path)
+    del nodes.running["ns2"], nodes.running["ns3"]
+    critical = SeenProblem("signatures_end", "example.org", "critical", "soon")
+    nodes.run(LONG, SeenProblem("signatures_end", "example.org", "warning", "soon"))
+    nodes.cannot_send = set() if is_delivered else {"ns1"}
+    nodes.run(LONG, critical)
+    nodes.cannot_send = set()
+    nodes.start("ns1")
+    nodes.run(LONG, critical)
+    assert sum(follows_warning(sent.event) for sent in nodes.notifications) == 1
+
+
 def test_elections_and_a_rolling_restart_notify_nobody() -> None:
     nodes = Nodes()
     for name in ("ns1", "ns2", "ns3"):

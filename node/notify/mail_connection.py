@@ -14,6 +14,7 @@ from functools import partial
 from aiosmtplib import SMTP, SMTPException, SMTPResponseException
 
 from node.notify.settings import Mail
+from node.util.host_lookup import forget_addresses
 from node.util.threads import look_up_host, run_in_own_thread
 
 HEAD_START_S = 2.0
@@ -52,6 +53,7 @@ async def connect_to_server(channel: Mail, deadline_s: float) -> SMTP:
                     attempts.remove(attempt)
                     return attempt.result()
         errors = [error for attempt in attempts if (error := attempt.exception())]
+        forget_addresses(channel.host, None, socket.SOCK_STREAM)
         raise max(errors, key=_rank_error)
     finally:
         for attempt in attempts:

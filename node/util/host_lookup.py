@@ -30,3 +30,8 @@ def find_addresses(host: str, port: int | None, kind: socket.SocketKind) -> list
     if now_s - began_s >= SLOW_S:
         _remembered[key] = now_s + REMEMBERED_S, rows
     return rows
+
+
+def forget_addresses(host: str, port: int | None, kind: socket.SocketKind) -> None:
+    """Make the next lookup a real one. Call it when no address works, because the host may have moved."""
+    _remembered.pop((host, port, kind), None)

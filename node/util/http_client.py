@@ -28,7 +28,7 @@ from urllib3 import Timeout
 from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.exceptions import InvalidHeader
 
-from node.util.host_lookup import find_addresses
+from node.util.host_lookup import find_addresses, forget_addresses
 
 _PIECE_BYTES = 65_536
 _HEAD_BYTES_MAX = 64 * 1024
@@ -272,7 +272,11 @@ class _PlainConnection(HTTPConnection):
         raise failure
 
     def connect(self) -> None:
-        super().connect()
+        try:
+            super().connect()
+        except OSError:
+            forget_addresses(self._dns_host, self.port, socket.SOCK_STREAM)
+            raise
         _check_deadline()
 
 

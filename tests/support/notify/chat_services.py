@@ -1,5 +1,8 @@
 """Stand-ins for chat and paging services. Each enforces the rates, limits and errors of the source that it names.
 
+None has been compared with a running service. A docstring says what is only assumed. Each rate is a bucket that refills
+evenly, although some services count in fixed windows.
+
 This module needs only the standard library, because the tests of guides run it on machines of their own.
 """
 
@@ -86,7 +89,8 @@ class ChatService:
 class Discord(ChatService):
     """Source: discord.com/developers/docs, "Execute Webhook" and "Opcodes and Status Codes".
 
-    Discord publishes its rates only in the headers of responses. Five requests in two seconds are assumed.
+    The size is confirmed only by client libraries that quote that page. Discord publishes its rates only in the headers
+    of responses, so five requests in two seconds are assumed.
     """
 
     RATES: ClassVar = {"": (5, 0.4)}
@@ -102,7 +106,11 @@ class Discord(ChatService):
 
 
 class GoogleChat(ChatService):
-    """Source: developers.google.com/workspace/chat, "spaces.messages.create" and "Usage limits"."""
+    """Source: developers.google.com/workspace/chat, "Usage limits": 60 writes a minute in each space.
+
+    Some versions of that page mention further limits for webhooks, which are not enforced here. The size, the body of
+    the error and the lack of ``Retry-After`` are assumed.
+    """
 
     RATES: ClassVar = {"": (60, 1.0)}
     NAMES_WAIT = False
@@ -114,7 +122,10 @@ class GoogleChat(ChatService):
 
 
 class Gotify(ChatService):
-    """Source: gotify.net/api-docs, "POST /message". It has no rates and no limit of size."""
+    """Source: ``model/message.go`` of github.com/gotify/server, which requires a message and limits no size.
+
+    The body of the error and the lack of rates are assumed.
+    """
 
     def handle(self, request: ChatRequest) -> ChatReply:
         fields = request.fields
@@ -211,7 +222,11 @@ class Ntfy(ChatService):
 
 
 class PagerDuty(ChatService):
-    """Source: github.com/PagerDuty/developer-docs, "Events API v2". Its rate varies; 120 in a minute are assumed."""
+    """Source: github.com/PagerDuty/developer-docs, "Events API v2".
+
+    Its rate varies; 120 in a minute are assumed. It processes events asynchronously, and it is assumed that they keep
+    their order. A service with "dynamic notifications" can also raise the urgency of an open incident, unlike this one.
+    """
 
     RATES: ClassVar = {"": (120, 0.5)}
     NAMES_WAIT = False
@@ -251,7 +266,11 @@ class Pushover(ChatService):
 
 
 class RocketChat(ChatService):
-    """Source: the defaults of Rocket.Chat's settings ``Message_MaxAllowedSize`` and ``API_Enable_Rate_Limiter``."""
+    """Source: the defaults of Rocket.Chat's settings ``Message_MaxAllowedSize`` and ``API_Enable_Rate_Limiter_*``.
+
+    They allow 5,000 characters, and 10 calls a minute. It is assumed that each path has its own rate and that webhooks
+    have none. So are the body of the error and the lack of ``Retry-After``.
+    """
 
     RATES: ClassVar = {"/login$": (10, 6.0), "/chat.postMessage$": (10, 6.0)}
     NAMES_WAIT = False
@@ -265,7 +284,10 @@ class RocketChat(ChatService):
 
 
 class Signal(ChatService):
-    """Source: github.com/bbernhard/signal-cli-rest-api, "POST /v2/send". It documents no rates and no limit of size."""
+    """Source: ``api.go`` and ``client.go`` of github.com/bbernhard/signal-cli-rest-api, for "POST /v2/send".
+
+    They confirm the statuses and the form of the replies. Signal's own rates and sizes are unknown, and not enforced.
+    """
 
     has_lost_member = False
     """Whether a member of the group has left Signal. The others still get the message."""
@@ -280,7 +302,10 @@ class Signal(ChatService):
 
 
 class Slack(ChatService):
-    """Source: docs.slack.dev, "Rate limits" and "Truncating content". The size of its "short bursts" is not given."""
+    """Source: docs.slack.dev, "Rate limits" and "Truncating content". The size of its "short bursts" is not given.
+
+    The size is confirmed only by quotations of that page, and for the field ``text``. For an attachment, it is assumed.
+    """
 
     RATES: ClassVar = {"": (1, 1.0)}
 
@@ -319,7 +344,11 @@ class Telegram(ChatService):
 
 
 class Webex(ChatService):
-    """Source: developer.webex.com, "Create a Message" and "Rate Limiting"."""
+    """Source: developer.webex.com, "Create a Message" and "Rate Limiting and the Webex API".
+
+    The latter confirms ``Retry-After``, and says that the rates vary; 300 in a minute are assumed. The size is
+    confirmed only by client libraries that quote the former.
+    """
 
     RATES: ClassVar = {"": (300, 0.2)}
 
@@ -330,7 +359,10 @@ class Webex(ChatService):
 
 
 class Zulip(ChatService):
-    """Source: zulip.com/api, "Send a message" and "HTTP headers". It cuts what is too long."""
+    """Source: the default of ``RATE_LIMITING_RULES`` in older versions of Zulip's server, 200 requests a minute.
+
+    It is assumed that Zulip cuts a topic at 60 characters and a message at 10,000, and that it sends ``Retry-After``.
+    """
 
     RATES: ClassVar = {"": (200, 0.3)}
 

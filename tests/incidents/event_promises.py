@@ -314,6 +314,7 @@ def check_deliveries(cluster: IncidentCluster, inbox: Inbox) -> None:
         where = f"{name}, {attempt.at_s:.1f} s, {first['event']} {first['id']} from {attempt.node}"
         assert attempt.has_quorum, f"{where}: the node has no quorum, so its news may be old"
         _check_message(name, attempt, where)
+        _check_refusal(cluster, inbox, attempt, previous, where)
 
         if previous is not None:
             earlier = min(previous.bodies, key=_position)
@@ -345,6 +346,21 @@ def check_deliveries(cluster: IncidentCluster, inbox: Inbox) -> None:
 def _is_continued(inbox: Inbox, attempt: Attempt) -> bool:
     """Return whether the same node goes on at once after an attempt, with single events or a notice."""
     return attempt.outcome == "rejected" and isinstance(inbox.receiver.channel, Mail | Chat)
+
+
+def _check_refusal(
+    cluster: IncidentCluster, inbox: Inbox, attempt: Attempt, previous: Attempt | None, where: str
+) -> None:
+    """A rejected message is split, and a notice replaces only an event that was rejected by itself."""
+    if previous is None or not _is_continued(inbox, previous):
+        assert not attempt.is_notice, f"{where}: a notice replaces a text that was not rejected"
+        return
+    was_single = len(previous.bodies) == 1
+    assert was_single or not attempt.is_notice, f"{where}: a notice replaces several events"
+    if is_calm(cluster, previous.at_s - TAKEOVER_S, attempt.at_s):
+        assert attempt.node == previous.node, f"{where}: {previous.node} does not go on"
+        assert len(attempt.bodies) == 1, f"{where}: the events are not sent one by one"
+        assert attempt.is_notice or not was_single, f"{where}: a rejected text is repeated"
 
 
 def _check_senders(cluster: IncidentCluster, inbox: Inbox) -> None:

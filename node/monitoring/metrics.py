@@ -390,7 +390,7 @@ def _push_metrics(state: State, rows: Sequence[Row]) -> Iterator[Metric]:
     yield _gauge("push_failed_rrsets", "RRsets that a push target rejected.", samples("failed"), "target")
     behind = [((row["name"],), max(0, row["desired_index"] - row["applied_index"])) for row in rows]
     yield _gauge("push_behind_entries", "Log entries a push target is behind.", behind, "target")
-    text = "Seconds that a push target has been behind without progress."
+    text = "Age in seconds of the oldest change that a push target lacks."
     yield _gauge("push_lag_seconds", text, samples("behind_s"), "target")
     done = [((row["name"],), state.deliveries[row["name"]].at_ms / 1000) for row in rows if row["done_at"]]
     text = "Last time a push target was up to date, in seconds since the Unix epoch."

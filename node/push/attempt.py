@@ -15,7 +15,7 @@ The step for the next zone is interrupted (rule 4), the failover is sent (1), an
 import asyncio
 import contextlib
 import itertools
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from node.push.delivery import (
@@ -38,16 +38,21 @@ from node.push.zone_progress import ZoneProgress
 from node.state.apply.push_targets import TARGET
 from node.state.state import Delivery, State, find_publisher
 from node.zone.name import Name
+from node.zone.rrset import A
 
 SLICE_S = 1.0
 _STEPS_MIN = 3
 """An attempt makes at least so many steps, so that each of the queues that take turns gets one."""
 _PLANNED_ZONES_MAX = 100
 """Planning visits all services, so it is done for many steps at once."""
+_STOPS_MAX = 2
+"""After so many errors of the whole target in one zone, we test another. An outage has been reported by then."""
 BULK_S = 2.0
 """A step for a change that takes longer is a bulk change, and gives way to a newer one."""
 INTERRUPTIONS_MAX = 3
 """A step that was interrupted so often without any progress runs to its end, or constant changes would starve it."""
+VERIFYING_INTERRUPTIONS_MAX = 100
+"""Verifying has more patience. A failover waits for it only if no reading of a zone fits between two changes."""
 
 
 class Step(NamedTuple):
@@ -61,7 +66,7 @@ class Step(NamedTuple):
     """Whether the names with refused records are compared, too."""
 
 
-class Attempt:
+class TargetAttempt:
     """Makes the steps that are due, and stores their results in the schedule."""
 
     def __init__(
@@ -197,18 +202,13 @@ class Attempt:
         """Return the steps for changes (rule 1), and for records whose refusal may have passed."""
         ready = self._list_ready_zones()
         changed = [zone for zone, progress in ready.items() if progress.pushed < self.plan]
-        retried = [
-            zone
-            for zone, progress in ready.items()
-            if progress.is_retry_due and self._schedule.is_urgent(progress)
-        ]
+        retried = [zone for zone, progress in ready.items() if progress.is_retry_due and progress.urgent_tries]
         # The newest change may be a failover behind a bulk change, and the oldest one must not starve.
         zones = _take_turns(changed[::-1], changed, retried)
-        steps = (
+        return [
             Step(zone, ready[zone].since, is_background=False, is_retry=ready[zone].pushed == self.plan)
             for zone in zones
-        )
-        return self._with_failed_later(steps)
+        ]
 
     def _choose_background(self) -> list[Step]:
         """Return the steps of rule 2."""
@@ -234,18 +234,13 @@ class Attempt:
         since |= {zone: ready[zone].since for zone in retried}
         since |= dict.fromkeys(unread, 0)
         zones = _take_turns(retried, unread, unchecked)
-        return self._with_failed_later(
+        return [
             Step(zone, since[zone], is_background=True, is_retry=ready[zone].is_retry_due) for zone in zones
-        )
-
-    def _with_failed_later(self, steps: Iterable[Step]) -> list[Step]:
-        """Move a zone further back each time that the whole target fails in it, since the cause may be the zone."""
-        zones = self._schedule.zones
-        places = {step: place + 4 ** min(zones[step.zone].stops, 10) for place, step in enumerate(steps)}
-        return sorted(places, key=places.__getitem__)
+        ]
 
     def _is_starved(self, step: Step) -> bool:
-        return self._schedule.zones[step.zone].interruptions[step.is_background] >= INTERRUPTIONS_MAX
+        limit = VERIFYING_INTERRUPTIONS_MAX if self.is_verifying else INTERRUPTIONS_MAX
+        return self._schedule.zones[step.zone].interruptions[step.is_background] >= limit
 
     # --- the steps --------------------------------------------------------------------------------
 
@@ -263,7 +258,7 @@ class Attempt:
             try:
                 await self._run_step(step, steps[number : number + _PLANNED_ZONES_MAX], check_current)
             except PushError as error:
-                self._note_error(step, error)
+                await self._note_error(step, error)
             else:
                 progress.interruptions.pop(step.is_background, None)
                 progress.stops = 0
@@ -286,15 +281,21 @@ class Attempt:
         zone_plan = self._plans[step]
         await self._deliver(zone_plan, check_current)
 
-        names = {desired.name for desired in zone_plan.rrsets} | self._list_retried_names(step)
+        # A step may compare only some types of a name.
+        planned = {RecordKey(step.zone, *desired.key) for desired in zone_plan.rrsets}
+        retried_names = self._list_retried_names(step)
+
+        def is_compared(key: RecordKey) -> bool:
+            return key in planned or key.name in retried_names
+
         if step.is_retry:
             progress.proofs.retry_refused()
         failed = {RecordKey(step.zone, *key): error for key, error in self._result.failed.items()}
-        self._note_compared(step, names, failed)
+        self._note_compared(step, is_compared, failed)
         failover_keys = dict.fromkeys(iter_failover_keys(self._state, self._target, zone_plan))
         if step.since == 0:
             progress.proofs.begin_round(failover_keys)
-        progress.proofs.forget_others(names, failover_keys)
+        progress.proofs.forget_others(is_compared, failover_keys)
         progress.proofs.add(failover_keys)
         progress.serial = serial
         if self._result.replaced:  # or the next step would take our change for that of another writer
@@ -345,14 +346,17 @@ class Attempt:
                 self._state, self._delivery, zone_plan, result.replaced
             )
 
-    def _note_compared(self, step: Step, names: set[Name], failed: Mapping[RecordKey, PushError]) -> None:
-        """Store the result of a step. Records at other ``names`` that were refused before still count as refused."""
+    def _note_compared(
+        self, step: Step, is_compared: Callable[[RecordKey], bool], failed: Mapping[RecordKey, PushError]
+    ) -> None:
+        """Store the result of a step. Records that were refused before and not compared still count as refused."""
         progress = self._schedule.zones[step.zone]
+        progress.count_try(failed, is_change=not step.is_background, is_retry=step.is_retry)
         if step.since == 0:
             progress.failed = {}
             progress.read = self.plan
             progress.read_at = self._next_reading_at
-        progress.failed = {key: error for key, error in progress.failed.items() if key.name not in names}
+        progress.failed = {key: error for key, error in progress.failed.items() if not is_compared(key)}
         progress.failed |= failed
         progress.pushed = self.plan
         progress.compared_at = now()
@@ -360,17 +364,35 @@ class Attempt:
             progress.is_retry_due = False
         self.has_compared = True
 
-    def _note_error(self, step: Step, error: PushError) -> None:
+    async def _note_error(self, step: Step, error: PushError) -> None:
         """Store an error of one zone (rule 5), and raise any other."""
         progress = self._schedule.zones[step.zone]
         if error.kind == "wait":
             progress.waits_until = now() + error.retry_after_s
-        elif error.scope == "target":
+            return
+        if error.scope == "target":
+            if error.kind != "retryable" or error.retry_after_s:
+                raise error
+            # A server can crash or hang over one zone. That shows if it keeps doing so, but answers for another.
             progress.stops += 1
-            raise error
-        else:
-            progress.is_serial_due = False
-            self._note_compared(step._replace(since=0), set(), {whole_zone(step.zone): error})
+            is_suspect = progress.stops > _STOPS_MAX or whole_zone(step.zone) in progress.failed
+            if not is_suspect or not await self._has_other_working_zone(step.zone):
+                raise error
+        progress.is_serial_due = False
+        self._note_compared(step._replace(since=0), lambda _: True, {whole_zone(step.zone): error})
+
+    async def _has_other_working_zone(self, failed_zone: Name) -> bool:
+        zones = self._schedule.zones
+        working = [zone for zone in zones if zone != failed_zone and whole_zone(zone) not in zones[zone].failed]
+        other = min(working, key=lambda zone: zones[zone].stops, default=None)
+        if other is None:
+            return False
+        try:
+            await self._client.read(other, {(other, A)})
+        except PushError as error:
+            zones[other].stops += 1  # so that another one is asked next time
+            return error.scope != "target"
+        return True
 
     async def _read_negative_ttl(self, zone: Name, *, has_services: bool) -> None:
         negative_ttls = self._schedule.negative_ttls

@@ -25,7 +25,7 @@ import msgspec
 
 from node.push.desired_rrsets import DesiredRRset, Key, ZonePlan
 from node.push.errors import PushError
-from node.push.pacing import Pacer, Request
+from node.push.pacing import PacedRequest, Pacer
 from node.state.former_records import rrset_losses
 from node.zone.name import BadName, Name, from_labels, iter_ancestors, iter_labels, to_text
 from node.zone.rrset import (
@@ -308,7 +308,7 @@ class _Sender:
             fence = [_sentinel_replacement(self._zone, present, self._options)] if self._options.fence else []
             changes = [*itertools.chain.from_iterable(batch), *fence]
             # The wait comes first, because the check holds only for a moment.
-            await self._client.pacer.wait(Request(self._zone, is_write=True))
+            await self._client.pacer.wait(PacedRequest(self._zone, is_write=True))
             await self._check_current()
             try:
                 with self._client.pacer.sending():

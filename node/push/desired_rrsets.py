@@ -177,8 +177,9 @@ def _with_removed(desired: DesiredRRset, removed: set[bytes] | None) -> DesiredR
 
 
 def _publishers(state: State, target: Target) -> Iterator[Publisher]:
+    listed = frozenset(target.zones)  # ``Target.covers`` would search the list for each of thousands
     for _, publisher in iter_publishers(state):
-        if target.covers(publisher.zone):
+        if not listed or publisher.zone in listed:
             yield publisher
 
 
@@ -210,9 +211,9 @@ def _publisher_rrsets(publisher: Publisher, target: Target) -> Iterator[DesiredR
 
 def _whole_zones(state: State, target: Target) -> Iterator[Zone]:
     if target.records == "all":
-        for zone in state.zones.values():
-            if target.covers(zone.name) and not is_catalog(state, zone.name):
-                yield zone
+        for name in dict.fromkeys(target.zones) or state.zones:
+            if name in state.zones and not is_catalog(state, name):
+                yield state.zones[name]
 
 
 _newest_indexes: dict[int, int] = {}

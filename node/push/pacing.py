@@ -49,7 +49,7 @@ class Rate(NamedTuple):
     counts: Literal["all", "reads", "writes of a zone"] = "all"
 
 
-class Request(NamedTuple):
+class PacedRequest(NamedTuple):
     """What the rates need to know about a request."""
 
     zone: Name | None
@@ -70,7 +70,7 @@ class Pacer:
         """When the latest requests ended, for each rate and, if it has one, zone."""
         self._blocked_until: dict[Name | None, float] = {}
         """The times that the provider has named for a zone, or under None for the account."""
-        self._refused_since: dict[Request, float] = {}
+        self._refused_since: dict[PacedRequest, float] = {}
         self.work: Work = "change"
         self.is_sending = False
         self.request_count = 0
@@ -80,10 +80,10 @@ class Pacer:
     @property
     def spacing_s(self) -> float:
         """The seconds that each verifying request costs (rule 4)."""
-        rates = self._rates_of(Request(None, is_write=False))
+        rates = self._rates_of(PacedRequest(None, is_write=False))
         return max((rate.seconds / rate.requests for rate in rates), default=0.0) / VERIFYING_SHARE
 
-    async def wait(self, request: Request) -> None:
+    async def wait(self, request: PacedRequest) -> None:
         """Wait until the request may be sent. Raises ``PushError`` if that takes too long."""
         account_wait_s = self._find_wait_s(request, None)
         if account_wait_s > (SENDING_WAIT_S_MAX if self.is_sending else WAIT_S_MAX):
@@ -100,7 +100,7 @@ class Pacer:
             self.active_until = now() + wait_s
         await asyncio.sleep(wait_s)
 
-    def note_request(self, request: Request) -> None:
+    def note_request(self, request: PacedRequest) -> None:
         """Count a request when it has ended, which is the latest time at which the provider may have counted it."""
         self.request_count += 1
         for rate in self._rates_of(request):
@@ -109,7 +109,7 @@ class Pacer:
             if len(times) > rate.requests:
                 times.popleft()
 
-    def note_response(self, request: Request) -> None:
+    def note_response(self, request: PacedRequest) -> None:
         """Note a response that does not ask to wait."""
         self._refused_since.pop(request, None)
         self.note_progress()
@@ -117,7 +117,7 @@ class Pacer:
     def note_progress(self) -> None:
         self.active_until = now()
 
-    def note_refusal(self, request: Request, wait_s: float) -> None:
+    def note_refusal(self, request: PacedRequest, wait_s: float) -> None:
         """Note that the provider asks to wait; 0 if it does not say how long. Raises ``PushError`` (rule 3)."""
         refused_s = now() - self._refused_since.setdefault(request, now())
         wait_s = wait_s or min(max(refused_s, _GUESSED_WAIT_S_MIN), _GUESSED_WAIT_S_MAX)
@@ -138,7 +138,7 @@ class Pacer:
         finally:
             self.is_sending = False
 
-    def _find_wait_s(self, request: Request, zone: Name | None) -> float:
+    def _find_wait_s(self, request: PacedRequest, zone: Name | None) -> float:
         """Return the seconds until the rates of a zone, or for None those of the account, have room."""
         waits_s = [
             self._find_rate_wait_s(rate, zone, rate.requests)
@@ -147,7 +147,7 @@ class Pacer:
         ]
         return max(0.0, self._blocked_until.get(zone, -math.inf) - now(), *waits_s)
 
-    def _find_background_wait_s(self, request: Request) -> float:
+    def _find_background_wait_s(self, request: PacedRequest) -> float:
         above_s, up_to_s = _HALVED_SPANS_S[self.work]
         rates = [rate for rate in self._rates_of(request) if above_s < rate.seconds <= up_to_s]
         return max((self._find_rate_wait_s(rate, None, rate.requests // 2) for rate in rates), default=0.0)
@@ -156,7 +156,7 @@ class Pacer:
         times = self._times.get((rate, zone), ())
         return times[-requests_max] + rate.seconds - now() if len(times) >= requests_max else 0.0
 
-    def _rates_of(self, request: Request) -> list[Rate]:
+    def _rates_of(self, request: PacedRequest) -> list[Rate]:
         kind = "writes of a zone" if request.is_write else "reads"
         return [rate for rate in self._rates if rate.counts in ("all", kind)]
 

@@ -26,7 +26,7 @@ from itertools import islice
 import msgspec
 import structlog
 
-from node.push.attempt import Attempt
+from node.push.attempt import TargetAttempt
 from node.push.clients import create_threaded_client, credential
 from node.push.comparison import Comparison, compare
 from node.push.delivery import FORMER_MAX, CheckCurrent, PushClient
@@ -187,15 +187,11 @@ class Pusher:
         return tuple(rows)
 
     def find_behind_s(self, target: str) -> float:
-        """Return the seconds for which the target has lacked a change without any delivery. Any thread may call it."""
+        """Return the age in seconds of the oldest change that the target lacks, or 0. Any thread may call it."""
         schedule = self._schedules.get(target)
-        since = None if schedule is None else schedule.behind_since
-        if schedule is None or since is None or self._loop is None:
+        if schedule is None or self._loop is None:
             return 0.0
-        # The schedule learns of a delivery only between two attempts.
-        if schedule.delivered != self._state().deliveries.get(target, _NO_DELIVERY).applied_index:
-            return 0.0
-        return max(0.0, self._loop.time() - since)
+        return schedule.find_behind_s(self._state().deliveries.get(target, _NO_DELIVERY), self._loop.time())
 
     def find_pushers(self) -> tuple[str, ...]:
         """Return the members that can push, as far as this node knows. Any thread may call it."""
@@ -280,7 +276,7 @@ class Pusher:
 
     async def _attempt(self, schedule: TargetSchedule, *, verifying: bool) -> None:
         started = now()
-        attempt: Attempt | None = None
+        attempt: TargetAttempt | None = None
         failure: PushError | None = None
         plan = latest_change_index(self._state(), schedule.target)
         try:
@@ -291,7 +287,7 @@ class Pusher:
                 check_current = self._make_current_check(schedule)
                 await check_current()
                 next_reading_at = now() + verify_every_s(schedule, self._settings) * self._jitter()
-                attempt = Attempt(schedule, client, self._state(), next_reading_at, verifying=verifying)
+                attempt = TargetAttempt(schedule, client, self._state(), next_reading_at, verifying=verifying)
                 with contextlib.closing(client):
                     await self._run(schedule, attempt, check_current, slot)
             attempt.raise_if_all_zones_failed()
@@ -312,7 +308,7 @@ class Pusher:
     async def _run(
         self,
         schedule: TargetSchedule,
-        attempt: Attempt,
+        attempt: TargetAttempt,
         check_current: CheckCurrent,
         slot: contextlib.AsyncExitStack,
     ) -> None:
@@ -338,7 +334,7 @@ class Pusher:
     async def _watch(
         self,
         schedule: TargetSchedule,
-        attempt: Attempt,
+        attempt: TargetAttempt,
         running: asyncio.Future[None],
         slot: contextlib.AsyncExitStack,
     ) -> None:
@@ -375,7 +371,7 @@ class Pusher:
             detail = failure_text(RecordFailure(*key, "", str(schedule.failed[key])))
             logger.warning("push.record_failed", target=schedule.target.name, detail=detail)
 
-    def _rest(self, schedule: TargetSchedule, attempt: Attempt, *, has_failed: bool) -> None:
+    def _rest(self, schedule: TargetSchedule, attempt: TargetAttempt, *, has_failed: bool) -> None:
         """Put off the next verifying for as long as the attempt's requests cost; see ``node.push.pacing``."""
         state = self._state()
         target = schedule.target
@@ -384,7 +380,7 @@ class Pusher:
             (row.spec.kind, row.spec.url) == (target.kind, target.url) for row in state.targets.values()
         )
         count = attempt.count_verifying_requests()
-        if has_failed and schedule.failures:  # all nodes repeat a failed attempt
+        if has_failed and schedule.is_failure_lasting:  # all nodes repeat a failed attempt
             count = attempt.count_requests() * len(state.voter_names)
         schedule.rest_until = max(schedule.rest_until, now() + count * sharers * attempt.pacer.spacing_s)
 
@@ -406,7 +402,7 @@ class Pusher:
 
         return check_current
 
-    async def _succeeded(self, schedule: TargetSchedule, attempt: Attempt, took_s: float) -> None:
+    async def _succeeded(self, schedule: TargetSchedule, attempt: TargetAttempt, took_s: float) -> None:
         schedule.clear_backoff()
         schedule.problem = None
         name = schedule.target.name
@@ -430,7 +426,7 @@ class Pusher:
             await self._report_success(schedule, f"{rrsets} in {_ms(took_s)} ms")
 
     async def _failed(
-        self, schedule: TargetSchedule, error: PushError, plan: int, attempt: Attempt | None
+        self, schedule: TargetSchedule, error: PushError, plan: int, attempt: TargetAttempt | None
     ) -> None:
         """Schedule the next attempt, and report the failure if it is news to the cluster."""
         self._note_failure(schedule, error)
@@ -486,7 +482,7 @@ class Pusher:
         else:
             self._note_failure(schedule, None)
 
-    async def _report_working(self, schedule: TargetSchedule, attempt: Attempt) -> None:
+    async def _report_working(self, schedule: TargetSchedule, attempt: TargetAttempt) -> None:
         """Repeat the last delivery in a report, if the target has been behind for a while (rule 5)."""
         since = schedule.behind_since
         if since is None or now() < max(since + self._settings.takeover_s / 2, schedule.next_sign_at):

@@ -13,7 +13,7 @@ from node.push.delivery import POSTPONED, FormerTtls, PushClient, RecordKey
 from node.push.desired_rrsets import latest_change_index, zones_of
 from node.push.errors import PushError
 from node.push.settings import PusherSettings
-from node.push.zone_progress import ZoneProgress
+from node.push.zone_progress import LASTING_ERROR_TRIES, ZoneProgress
 from node.state.apply.push_targets import FAILURES_MAX, NAMES_MAX, TARGET
 from node.state.model.command_types import RecordFailure, Target
 from node.state.rendezvous import rendezvous_order
@@ -24,8 +24,7 @@ from node.zone.rrset import TXT
 
 SIGN_EVERY_S = 10.0
 """Seconds between two reports that a long push is still running. The other nodes wait three times as long."""
-URGENT_TRIES_MAX = 10
-"""Refused records get so many tries, in about ten minutes, before they share the quota of verifying."""
+_WAITING_PLANS_MAX = 200
 
 
 def assignment_order(members: Collection[str], target: str, delivery: Delivery) -> tuple[str, ...]:
@@ -83,6 +82,8 @@ class TargetSchedule:
     """Since when the target lacks a change and no node has delivered; None if it is up to date."""
     delivered: int = -1
     """``Delivery.applied_index`` when ``behind_since`` was set."""
+    waiting_plans: tuple[tuple[int, float], ...] = ()
+    """The plans that the target lacks, oldest first, each with the time since which it does."""
     seen_attempt: PushAttempt | None = None
     """The latest report when ``next_step`` last looked."""
     heard_at: float = -math.inf
@@ -131,6 +132,10 @@ class TargetSchedule:
     negative_ttls: dict[Name, int] = field(default_factory=dict)
     created_names: dict[Name, int] = field(default_factory=dict)
     """What the next report has to add to ``Delivery.created_names``."""
+
+    @property
+    def is_failure_lasting(self) -> bool:
+        return self.failures >= LASTING_ERROR_TRIES
 
     def clear_backoff(self) -> None:
         self.failures = 0
@@ -200,8 +205,12 @@ class TargetSchedule:
             if progress := self.zones.get(key.zone):
                 progress.is_retry_due = True
 
+        # A slow round of the serials ends first, or its last zones would never get their turn.
+        is_round_due = now >= self.next_serial_at and not any(
+            zone.is_serial_due for zone in self.zones.values()
+        )
         for progress in self.zones.values():
-            progress.is_serial_due |= now >= self.next_serial_at
+            progress.is_serial_due |= is_round_due
             if self.problem is not None:
                 progress.proofs.retry_refused()
 
@@ -209,10 +218,9 @@ class TargetSchedule:
         """Return whether this node's last message may have arrived after that of a newer delivery."""
         return self.sent_plan is not None and self.sent_plan < delivery.applied_index
 
-    def is_urgent(self, progress: ZoneProgress) -> bool:
-        """Return whether the zone has a refusal that may pass by itself, and has not lasted for long."""
-        may_pass = any(error.kind == "retryable" for error in progress.failed.values())
-        return may_pass and self.failed_tries <= URGENT_TRIES_MAX
+    def find_behind_s(self, delivery: Delivery, now: float) -> float:
+        """Return the age of the oldest change that the target lacks, or 0. Any thread may call it."""
+        return next((now - since for plan, since in self.waiting_plans if plan > delivery.applied_index), 0.0)
 
     def collect_zones(self, settings: PusherSettings, now: float) -> None:
         """Sum up the progress of the zones after an attempt, however it has ended."""
@@ -229,7 +237,7 @@ class TargetSchedule:
         urgent_times = [
             progress.waits_until if progress.is_retry_due else self.failed_retry_at
             for progress in zones
-            if self.is_urgent(progress)
+            if progress.urgent_tries and progress.failed
         ]
         self.urgent_at = min(urgent_times, default=math.inf)
 
@@ -268,20 +276,25 @@ def next_step(
     """
     members = state.voter_names
     delivery = state.deliveries.get(schedule.target.name, Delivery())
-    if node not in members or delivery.paused or not zones_of(state, schedule.target):
+    if delivery.paused or not zones_of(state, schedule.target):
         schedule.behind_since = None
+        schedule.waiting_plans = ()
         return "none", now
 
     plan = latest_change_index(state, schedule.target)
-    _note_delivery(schedule, delivery, plan, now)
+    _note_waiting_plans(schedule, delivery, plan, now)
+    if node not in members:
+        return "none", now
+
+    earlier_nodes = preferred_nodes(
+        node, assignment_order(members, schedule.target.name, delivery), delivery, reachable
+    )
+    _note_delivery(schedule, delivery, plan, earlier_nodes, now)
     if schedule.unreported is not None:
         return "report", schedule.retry_at
     if schedule.is_refreshing:
         return "push", now
 
-    earlier_nodes = preferred_nodes(
-        node, assignment_order(members, schedule.target.name, delivery), delivery, reachable
-    )
     if schedule.behind_since is None:
         if schedule.may_have_overwritten(delivery):
             return "verify", schedule.retry_at
@@ -298,8 +311,19 @@ def next_step(
     return "push", max(turn_at, spaced_at, _find_retry_time(schedule, plan))
 
 
-def _note_delivery(schedule: TargetSchedule, delivery: Delivery, plan: int, now: float) -> None:
-    """Note since when the target lacks the plan, and when a node has last said that it is working on it."""
+def _note_waiting_plans(schedule: TargetSchedule, delivery: Delivery, plan: int, now: float) -> None:
+    waiting = [row for row in schedule.waiting_plans if row[0] > delivery.applied_index]
+    if plan > (waiting[-1][0] if waiting else delivery.applied_index):
+        # In a long outage, the later plans share one time.
+        since = waiting.pop()[1] if len(waiting) >= _WAITING_PLANS_MAX else now
+        waiting.append((plan, since))
+    schedule.waiting_plans = tuple(waiting)
+
+
+def _note_delivery(
+    schedule: TargetSchedule, delivery: Delivery, plan: int, earlier_nodes: Collection[str], now: float
+) -> None:
+    """Note since when no node has delivered, and when an earlier one has last said that it is working on it."""
     latest = delivery.latest_attempt
     if plan <= delivery.applied_index:
         schedule.behind_since = None
@@ -307,7 +331,7 @@ def _note_delivery(schedule: TargetSchedule, delivery: Delivery, plan: int, now:
         schedule.behind_since = now
         schedule.heard_at = -math.inf
         schedule.next_sign_at = 0.0
-    elif latest is not None and latest.ok and latest != schedule.seen_attempt:
+    elif latest != schedule.seen_attempt and latest in map(dict(delivery.attempts).get, earlier_nodes):
         schedule.heard_at = now
     schedule.delivered = delivery.applied_index
     schedule.seen_attempt = latest
@@ -317,7 +341,7 @@ def _find_retry_time(schedule: TargetSchedule, plan: int) -> float:
     if plan > schedule.tried_plan:
         return schedule.new_plan_at
     # Such an error may last for days, and its repetitions must not use up the account's quota.
-    if schedule.problem is not None and schedule.problem.kind == "permanent":
+    if schedule.is_failure_lasting and schedule.problem is not None and schedule.problem.kind == "permanent":
         return max(schedule.retry_at, schedule.rest_until)
     return schedule.retry_at
 

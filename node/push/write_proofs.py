@@ -4,7 +4,7 @@ A proof is a change that changes nothing; see ``PushClient.prove_writes``. Serve
 service is proved once, and after that one RRset of each zone, in turn, with each full reading.
 """
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
 
 from node.push.delivery import PushClient, RecordKey, sentinel_name, whole_zone
@@ -13,7 +13,6 @@ from node.push.errors import PushError
 from node.push.pacing import now
 from node.state.model.command_types import Target
 from node.state.state import State, has_publisher
-from node.zone.name import Name
 from node.zone.rrset import AAAA, CNAME, TXT, A
 
 AT_ONCE = 16
@@ -63,10 +62,10 @@ class WriteProofs:
         if self._proved and not self._due and not self._refused:
             del self._proved[next(iter(self._proved))]
 
-    def forget_others(self, names: Collection[Name], keys: Collection[RecordKey]) -> None:
-        """Forget the addresses and CNAMEs at these names, except the ``keys`` that their failovers still change."""
+    def forget_others(self, is_compared: Callable[[RecordKey], bool], keys: Collection[RecordKey]) -> None:
+        """Forget the compared addresses and CNAMEs, except the ``keys`` that failovers still change."""
         known = (*self._due, *self._proved, *self._refused)
-        self._forget([key for key in known if key.name in names and key.type != TXT and key not in keys])
+        self._forget([key for key in known if is_compared(key) and key.type != TXT and key not in keys])
 
     def list_refusals(self) -> dict[RecordKey, PushError]:
         """Return the errors of the proofs. That of the whole zone has the key ``whole_zone(zone)``."""

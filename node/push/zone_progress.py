@@ -1,11 +1,17 @@
 """What one node knows about one zone of a push target."""
 
 from collections import Counter
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from node.push.delivery import WHOLE_ZONE, RecordKey, Suspects
 from node.push.errors import PushError
 from node.push.write_proofs import WriteProofs
+
+_PASSING_ERROR_TRIES = 10
+"""These take about ten minutes."""
+LASTING_ERROR_TRIES = 4
+"""Even an error that asks for the operator may be a provider's glitch, so a change gets a few quick tries."""
 
 
 @dataclass(slots=True)
@@ -29,6 +35,8 @@ class ZoneProgress:
     proofs: WriteProofs = field(default_factory=WriteProofs)
     is_retry_due: bool = False
     """Whether the refused records and proofs are due for another try."""
+    urgent_tries: int = 0
+    """So many further tries count as changes. The later ones share the quota of verifying."""
     suspects: Suspects = field(default_factory=dict)
     """Records that were refused; they are sent last and one by one."""
     waits_until: float = 0.0
@@ -47,6 +55,16 @@ class ZoneProgress:
     def due_at(self) -> float:
         """When the zone next has background work."""
         return max(0.0 if self.is_retry_due or self.is_serial_due else self.read_at, self.waits_until)
+
+    def count_try(self, errors: Mapping[RecordKey, PushError], *, is_change: bool, is_retry: bool) -> None:
+        """Update ``urgent_tries`` for the errors of a step. Call it before they are stored in ``failed``."""
+        if is_retry:
+            self.urgent_tries = max(0, self.urgent_tries - 1) if errors else 0
+        for key in errors.keys() - self.failed.keys():
+            if errors[key].kind == "retryable":
+                self.urgent_tries = _PASSING_ERROR_TRIES
+            elif is_change:
+                self.urgent_tries = max(self.urgent_tries, LASTING_ERROR_TRIES)
 
     def list_refusals(self) -> dict[RecordKey, PushError]:
         """Return the errors of changes and proofs. If an RRset has both, that of the change says more."""

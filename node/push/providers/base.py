@@ -1,5 +1,6 @@
 """The base class for clients of DNS services."""
 
+import asyncio
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -115,6 +116,9 @@ class Provider(HttpApi):
             else:
                 rows_by_key |= {key: rows for key, rows in found.items() if name in (None, key[0])}
 
+        await asyncio.sleep(
+            0
+        )  # a reading that was cancelled meanwhile must not replace the rows of a newer one
         self.last_rows = rows_by_key
         with self.parsing():
             for key, rows in rows_by_key.items():

@@ -15,7 +15,7 @@ import requests
 from requests.auth import AuthBase
 
 from node.push.errors import PushError, Scope
-from node.push.pacing import Pacer, Rate, Request
+from node.push.pacing import PacedRequest, Pacer, Rate
 from node.util.http_client import ConnectionPool, HttpError, Limits, fetch
 from node.util.text import one_line
 from node.util.threads import run_in_own_thread
@@ -120,7 +120,7 @@ class HttpApi:
 
         Raises ``PushError``; its text never holds the token or the URL's query.
         """
-        request = Request(zone, is_write=method != "GET")
+        request = PacedRequest(zone, is_write=method != "GET")
         while True:
             # This always yields, so an attempt that was cancelled while it made the body does not send it.
             await self.pacer.wait(request)
@@ -130,6 +130,9 @@ class HttpApi:
                 break
             self.pacer.note_refusal(request, self.find_wait_s(response.headers))
         self.pacer.note_response(request)
+        await asyncio.sleep(
+            0
+        )  # a caller that was cancelled during the parsing must store nothing in the client
 
         is_success = 200 <= status < 300 and not isinstance(data, str)
         if is_success or (status == 404 and zone is None):
@@ -172,7 +175,7 @@ class HttpApi:
         except (AttributeError, LookupError, TypeError, ValueError) as error:
             raise self.unexpected_response(type(error).__name__) from None
 
-    async def _send(self, request: Request, send: Callable[[], requests.Response]) -> requests.Response:
+    async def _send(self, request: PacedRequest, send: Callable[[], requests.Response]) -> requests.Response:
         try:
             # The request may also wait for the lookup of the host name.
             async with asyncio.timeout(DEADLINE_S):

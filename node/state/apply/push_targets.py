@@ -36,7 +36,7 @@ class PushProgress(msgspec.Struct, frozen=True):
     wanted: int
     """Log index of the State that the target should have; 0 if there is nothing to push."""
     behind_s: float = 0.0
-    """Seconds without progress."""
+    """The age of the oldest change that the target lacks."""
     pushers: tuple[str, ...] = ()
     """The nodes that can push now, as far as this node knows."""
 

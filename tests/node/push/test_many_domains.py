@@ -10,6 +10,7 @@ from node.api_types.builders.push import target_rows
 from node.monitoring.delivery_problems import find_push_problems
 from node.push import pusher
 from node.push.pacing import now
+from node.push.settings import PusherSettings
 from node.state.apply.push_targets import TARGET
 from node.state.model.command import PutService
 from node.state.model.command_types import ControlPush
@@ -354,3 +355,79 @@ def test_diff_lists_the_domains_that_it_had_no_time_for() -> None:
     changes = account.run(nodes.pushers[FIRST].diff("far")).changes
     assert len(changes) == 40
     assert sum("within 60 s" in change.problem for _, change in changes) == 40 - 24
+
+
+def test_node_that_takes_over_does_not_wait_for_its_own_report() -> None:
+    account = ProviderAccount("route53")
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await sync(nodes)
+        nodes.without_quorum = {FIRST}
+        for number in range(20):
+            nodes.log.vote(DEAD, up=False, fqdn=www_of(number))
+        await until(nodes.is_synced, "synced", limit_s=30, every_s=1)
+
+    run(account, 20, scenario)
+
+
+def test_minute_counts_from_the_oldest_change_that_waits() -> None:
+    """The verdicts trickle in, so some are delivered meanwhile."""
+    account = ProviderAccount("desec")
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await sync(nodes)
+        await asyncio.sleep(70)
+        for number in range(70):
+            nodes.log.vote(DEAD, up=False, fqdn=www_of(number))
+            await asyncio.sleep(0.3)
+        await asyncio.sleep(61)
+        assert list_problems(nodes) == ["push_failing"]
+
+    run(account, 70, scenario)
+
+
+def test_replica_shows_a_late_change() -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        nodes.pushers["replica"] = nodes._pusher("replica", PusherSettings())
+        async with nodes.running("replica"):
+            await asyncio.sleep(65)
+            assert list_problems(nodes, "replica") == ["push_failing"]
+
+    run(ProviderAccount("desec"), 40, scenario)
+
+
+@pytest.mark.parametrize("status", [400, 401, 403, 404, 409, 500, 503])
+def test_failover_is_repeated_soon_after_one_error(status: int) -> None:
+    account = ProviderAccount("desec")
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await sync(nodes)
+        account.fake.log.clear()
+        await until(lambda: account.fake.log, "verifying", limit_s=900, every_s=1)
+        await asyncio.sleep(5)
+        once = iter([True])
+        account.break_requests(lambda method, _: method != "GET" and next(once, False), status)
+        assert await fail_over(account, nodes, 3) < 5
+
+    run(account, 5, scenario)
+
+
+@pytest.mark.usefixtures("slow_polls")
+@pytest.mark.parametrize("has_change", [False, True])
+def test_zone_that_the_provider_cannot_read_stays_reported_and_cheap(has_change: bool) -> None:
+    account = ProviderAccount("desec")
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await sync(nodes)
+        account.break_requests(lambda _, path: domain_text(0) in path, 500)
+        if has_change:
+            nodes.log.vote(DEAD, up=False, fqdn=www_of(0))
+        await asyncio.sleep(3600)
+        account.fake.log.clear()
+        for _ in range(60):
+            assert state_of(nodes.pushers[THIRD]) == "partial"
+            await asyncio.sleep(180)
+        assert len(account.fake.log) <= 2000 / 2 / 8
+        assert await fail_over(account, nodes, 1) < 1
+
+    run(account, 4, scenario)

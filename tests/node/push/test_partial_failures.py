@@ -2,23 +2,26 @@
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Collection
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
 from node.push import write_proofs
-from node.push.delivery import ServerRRsets
+from node.push.delivery import PushReplacement, ServerRRsets
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.state.apply.push_targets import TARGET
-from node.state.model.command import Command, PutService, PutZone
+from node.state.model.command import ChangeZone, Command, PutService, PutZone
+from node.state.model.command_types import DeleteRRset, PutRRset
 from node.zone.name import Name, from_text
 from raft.proposal import NotCommitted, Outcome
 from tests.support.push.memory_target import (
     NODES,
     SETTINGS,
+    TXT,
     WWW,
     ZONE,
     Log,
@@ -255,6 +258,70 @@ def test_zone_that_makes_the_server_fail_does_not_stop_the_others(monkeypatch: p
         nodes.log.vote("192.0.2.8", up=False, fqdn=OTHER_WWW)
         await until(lambda: nodes.server.rdatas() == addresses("192.0.2.2"), "pushed", 5)
         await asyncio.sleep(30)
-        assert state_of(nodes.pushers[FIRST]) == "failing"
+        assert state_of(nodes.pushers[FIRST]) == "partial"
 
     run_alone(scenario, with_two_zones())
+
+
+def test_change_of_another_type_does_not_hide_a_refused_removal(monkeypatch: pytest.MonkeyPatch) -> None:
+    text = rrset("host", "TXT", "text")
+    original = MemoryClient.replace
+
+    async def refuse_texts(client: MemoryClient, zone: Name, changes: Sequence[PushReplacement]) -> None:
+        if any(change.type == TXT for change in changes):
+            raise PushError("permanent", "refused", "no texts", scope="records")
+        await original(client, zone, changes)
+
+    async def scenario(nodes: PusherNodes) -> None:
+        nodes.log.do(ChangeZone(ZONE, (PutRRset(text),)))
+        await until(nodes.is_synced, "synced")
+        monkeypatch.setattr(MemoryClient, "replace", refuse_texts)
+        nodes.log.do(ChangeZone(ZONE, (DeleteRRset(text.name, TXT),)))
+        await asyncio.sleep(20)
+        nodes.log.do(ChangeZone(ZONE, (PutRRset(rrset("host", "A", "192.0.2.7")),)))
+        await asyncio.sleep(2)
+        assert state_of(nodes.pushers[FIRST]) == "partial"
+        monkeypatch.undo()
+        await until(nodes.is_synced, "synced")
+        assert nodes.server.rdatas(text.name, TXT) == ()
+
+    run_alone(scenario, Log(TARGET.put(target(records="all")), zones=True))
+
+
+def test_slow_round_of_serials_reaches_each_zone(monkeypatch: pytest.MonkeyPatch) -> None:
+    counts: Counter[Name] = Counter()
+
+    async def read_slowly(_client: MemoryClient, zone: Name) -> int:
+        counts[zone] += 1
+        return await asyncio.sleep(1, 7)
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        counts.clear()
+        await asyncio.sleep(120)
+        assert min(counts[zone] for zone in zones) >= 4
+
+    zones = [from_text(f"zone{number}.example") for number in range(20)]
+    services = [replace(service("192.0.2.1", fqdn=from_text("www", zone)), zone=zone) for zone in zones]
+    monkeypatch.setattr(MemoryClient, "serial", read_slowly)
+    run_alone(scenario, Log(*map(PutService, services), TARGET.put(target(zones=()))), verify_every_s=600)
+
+
+def test_failovers_do_not_wait_for_a_slow_full_reading(monkeypatch: pytest.MonkeyPatch) -> None:
+    read = MemoryClient.read
+
+    async def read_slowly(client: MemoryClient, zone: Name, keys: Collection[Key]) -> ServerRRsets:
+        await asyncio.sleep(40 * (len(keys) - 1))
+        return await read(client, zone, keys)
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        monkeypatch.setattr(MemoryClient, "read", read_slowly)
+        for number in range(14):
+            await asyncio.sleep(15)
+            nodes.log.vote("192.0.2.1", up=number % 2 == 1)
+            await until(nodes.is_synced, "pushed", 0.2)
+
+    log = with_target("192.0.2.1", "192.0.2.2")
+    log.do(PutService(service("192.0.2.9", fqdn=from_text("shop", ZONE))))
+    run_alone(scenario, log)

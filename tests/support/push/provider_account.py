@@ -25,7 +25,7 @@ from node.util.http_client import HttpError
 from node.zone.name import Name, from_text
 from tests.support.push.memory_target import ZONE, Log, VirtualLoop, service
 from tests.support.push.nodes import PusherNodes
-from tests.support.push.providers import FAKES, Fake
+from tests.support.push.providers import FAKES, Answer, Fake
 
 T = TypeVar("T")
 LATENCY_S = 0.05
@@ -103,6 +103,15 @@ class ProviderAccount:
 
     def client_for(self, node: str) -> PushClient:
         return self.create_client()
+
+    def break_requests(self, is_broken: Callable[[str, str], bool], status: int) -> None:
+        """Answer with this status whenever ``is_broken`` is true for the method and the path."""
+        answer = self.fake.answer
+
+        def answer_or_fail(method: str, path: str, *rest: Any) -> Answer:
+            return (status, {}, {"detail": "no"}) if is_broken(method, path) else answer(method, path, *rest)
+
+        self.fake.answer = answer_or_fail
 
     def www_texts(self, number: int) -> list[str]:
         return self.texts(f"www.{domain_text(number)}")

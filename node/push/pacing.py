@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Literal, NamedTuple
 
-from node.push.errors import PushError, Scope
+from node.push.errors import Kind, PushError
 from node.util.text import format_duration
 from node.zone.name import Name
 
@@ -85,13 +85,18 @@ class Pacer:
 
     async def wait(self, request: PacedRequest) -> None:
         """Wait until the request may be sent. Raises ``PushError`` if that takes too long."""
+        # Only what the provider says can be a failure. Other nodes would take over, and exceed the account's rates.
+        for zone in (None, request.zone):
+            if (blocked_s := self._blocked_until.get(zone, -math.inf) - now()) > WAIT_S_MAX:
+                raise self._wait_error("retryable", blocked_s, zone)
+
         account_wait_s = self._find_wait_s(request, None)
-        if account_wait_s > (SENDING_WAIT_S_MAX if self.is_sending else WAIT_S_MAX):
-            raise self._wait_error(account_wait_s, account_wait_s, "target")
+        if self.is_sending and account_wait_s > SENDING_WAIT_S_MAX:
+            raise self._wait_error("wait", account_wait_s, None)
         # The other zones must not wait for this one.
         zone_wait_s = self._find_wait_s(request, request.zone) if request.zone else 0.0
         if zone_wait_s > SENDING_WAIT_S_MAX:
-            raise self._wait_error(zone_wait_s, zone_wait_s, "zone")
+            raise self._wait_error("wait", zone_wait_s, request.zone)
 
         wait_s = max(account_wait_s, zone_wait_s)
         if not self.is_sending:
@@ -126,7 +131,7 @@ class Pacer:
         self._blocked_until[zone] = now() + wait_s
         if refused_s + wait_s > WAIT_S_MAX:
             del self._refused_since[request]
-            raise self._wait_error(wait_s, refused_s + wait_s, "target" if zone is None else "zone")
+            raise self._wait_error("retryable", wait_s, zone)
 
     @contextmanager
     def sending(self) -> Iterator[None]:
@@ -160,10 +165,10 @@ class Pacer:
         kind = "writes of a zone" if request.is_write else "reads"
         return [rate for rate in self._rates if rate.counts in ("all", kind)]
 
-    def _wait_error(self, wait_s: float, whole_wait_s: float, scope: Scope) -> PushError:
+    def _wait_error(self, kind: Kind, wait_s: float, zone: Name | None) -> PushError:
         duration = format_duration(math.ceil(wait_s), in_words=True)
         text = f"there were too many requests for {self._provider}; it takes more in {duration}"
-        return PushError("retryable" if whole_wait_s > WAIT_S_MAX else "wait", "rate", text, wait_s, scope)
+        return PushError(kind, "rate", text, wait_s, "target" if zone is None else "zone")
 
 
 def now() -> float:

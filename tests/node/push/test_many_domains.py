@@ -431,3 +431,23 @@ def test_zone_that_the_provider_cannot_read_stays_reported_and_cheap(has_change:
         assert await fail_over(account, nodes, 1) < 1
 
     run(account, 4, scenario)
+
+
+def test_long_wait_for_our_own_rate_brings_in_no_other_node() -> None:
+    """Together they would exceed the rate, and Cloudflare would block the account for five minutes."""
+    account = ProviderAccount("cloudflare")
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await sync(nodes)
+        for number in range(70):
+            for address in ADDRESSES:
+                nodes.log.vote(address, up=(address == DEAD) == (number % 2 == 0), fqdn=www_of(0))
+            for other in range(1, 6):
+                nodes.log.vote(DEAD, up=number % 2 == 1, fqdn=www_of(other))
+            await asyncio.sleep(2)
+        await sync(nodes)
+
+    nodes = run(account, 6, scenario)
+    assert account.count_most_requests(300) == 1000
+    assert account.fake.throttled == 0
+    assert all(nodes.attempts)

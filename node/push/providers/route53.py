@@ -6,7 +6,7 @@ target is ``ACCESS_KEY_ID:SECRET_ACCESS_KEY``, with ``:SESSION_TOKEN`` behind it
 
 import hmac
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from functools import partial
 from hashlib import sha256
@@ -19,7 +19,7 @@ from xml.etree import ElementTree as ET
 import requests
 from requests.auth import AuthBase
 
-from node.push.delivery import PushReplacement
+from node.push.delivery import PushReplacement, RecordKey
 from node.push.errors import PushError
 from node.push.pacing import Rate
 from node.push.providers.base import Provider, ProviderRow, list_types
@@ -108,6 +108,17 @@ class Route53(Provider):
     def __init__(self, url: str, token: str) -> None:
         super().__init__(url, token)
         self._auth = AwsSignature(token)
+        self._ambiguous: dict[Name, PushError] = {}
+        """The names of several public hosted zones, each with the error that says so."""
+
+    def close(self) -> None:
+        super().close()
+        for zone in tuple(self._ambiguous):  # the operator may delete the unused ones by the next attempt
+            self._zone_paths.pop(zone, None)
+
+    async def prove_writes(self, keys: Collection[RecordKey]) -> dict[RecordKey, PushError]:
+        """Send nothing, but report the RRsets whose failovers may go to a hosted zone that no resolver asks."""
+        return {key: error for key in keys if (error := self._ambiguous.get(key.zone))}
 
     def headers(self, token: str) -> dict[str, str]:  # noqa: ARG002
         return {"Accept": "application/xml"}
@@ -134,7 +145,7 @@ class Route53(Provider):
         return rdata_from_text(type_, to_decimal_escapes(text), ROOT)
 
     async def look_up_path(self, zone: Name) -> str:
-        """Return the path of the public hosted zone."""
+        """Return the path of the first public hosted zone. To refuse one of several would lose its failovers."""
         query = {"dnsname": _name_text(zone), "maxitems": "100"}
         reply = await self.call("GET", f"{_BASE}/hostedzonesbyname", zone=zone, query=query)
         ids = [
@@ -145,8 +156,13 @@ class Route53(Provider):
         if not ids:
             raise self.no_zone(zone)
         if len(ids) > 1:
-            text = f"Route 53 has several public zones {to_text(zone)} ({', '.join(ids)}); keep only the delegated one"
-            raise PushError("permanent", "several-zones", text, scope="zone")
+            text = (
+                f"Route 53 has several public zones {to_text(zone)}; keep only the delegated one."
+                f" Changes go to {ids[0]}, and not to {', '.join(ids[1:])}"
+            )
+            self._ambiguous[zone] = PushError("permanent", "several-zones", text, scope="records")
+        else:
+            self._ambiguous.pop(zone, None)
         return f"{_BASE}/hostedzone/{ids[0]}"
 
     async def rows(self, zone: Name, name: Name | None) -> Iterable[ProviderRow]:

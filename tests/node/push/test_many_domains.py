@@ -451,3 +451,24 @@ def test_long_wait_for_our_own_rate_brings_in_no_other_node() -> None:
     assert account.count_most_requests(300) == 1000
     assert account.fake.throttled == 0
     assert all(nodes.attempts)
+
+
+def test_two_public_zones_with_one_name_fail_over_and_are_reported_at_route53() -> None:
+    """The one that is listed first need not be the one that resolvers ask."""
+    account = ProviderAccount("route53")
+    account.fake.has_public_twins = True
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await asyncio.sleep(DAY_S / 24)
+        assert account.www_texts(0) == list(ADDRESSES)
+        assert await fail_over(account, nodes, 0) < 1
+        await asyncio.sleep(120)
+        assert not nodes.is_synced()
+        (failure,) = nodes.log.state.deliveries["far"].failures
+        assert "UNUSED" in failure.detail
+        assert list_problems(nodes) == ["push_partial"]
+
+        account.fake.has_public_twins = False
+        await sync(nodes)
+
+    run(account, 1, scenario)

@@ -3,7 +3,6 @@
 import pytest
 
 from node.push.desired_rrsets import DesiredRRset
-from node.push.errors import PushError
 from node.zone.name import from_text
 from node.zone.rrset import CNAME, A
 from tests.support.push.memory_target import WWW, rrset
@@ -235,15 +234,6 @@ def test_target_without_a_final_dot_is_absolute_at_route53() -> None:
     assert account.deliver(plain("www", "CNAME", "old.example.net.")).replaced == []
     assert account.deliver(plain("www", "CNAME", "new.example.net.")).failed == {}
     assert account.texts(*CNAME_KEY) == ["new.example.net."]
-
-
-def test_two_public_zones_with_one_name_are_reported_at_route53() -> None:
-    """The one that is listed first need not be the one that resolvers ask."""
-    account = ProviderAccount("route53")
-    account.fake.twins_are_private = False
-    with pytest.raises(PushError, match="Z1PRIVATE, Z1PUBLIC") as caught:
-        account.deliver(FAILOVER)
-    assert caught.value.scope == "zone"
 
 
 def test_escapes_are_octal_at_route53() -> None:

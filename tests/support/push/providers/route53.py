@@ -43,7 +43,8 @@ class FakeRoute53(Fake):
         """The older pages allow 5 requests a second; the newer ones allow 50 at once, and then 10 a second."""
         self.busy_s = 0.0
         """For so long after a change, the next change of its zone gets ``PriorRequestNotComplete``."""
-        self.twins_are_private = True
+        self.has_public_twins = False
+        """Whether each zone also has an unused public twin, which is listed last."""
         self._older_rate = SlidingWindow(5, 1)
         self._request_bucket = TokenBucket(50, 10)
         self._change_bucket = TokenBucket(1500, 100)
@@ -121,12 +122,15 @@ class FakeRoute53(Fake):
 
     def _zones(self, start: str = "", size: int = 100) -> Answer:
         first = _order(_stored_name(start))
+        kinds = [("PRIVATE", "true"), ("PUBLIC", "false")]
+        if self.has_public_twins:
+            kinds.append(("UNUSED", "false"))
         rows = [
             f"<HostedZone><Id>/hostedzone/Z{self.zones[zone]}{kind}</Id><Name>{zone}.</Name>"
             f"<Config><PrivateZone>{is_private}</PrivateZone></Config></HostedZone>"
             for zone in sorted(self.zones, key=_order)
             if _order(zone) >= first
-            for kind, is_private in (("PRIVATE", str(self.twins_are_private).lower()), ("PUBLIC", "false"))
+            for kind, is_private in kinds
         ]
         inner = f"<HostedZones>{''.join(rows[:size])}</HostedZones>{_truncated(rows[size:])}"
         return self._xml("ListHostedZonesByNameResponse", inner)

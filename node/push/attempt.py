@@ -255,12 +255,15 @@ class TargetAttempt:
             self.step = step
             self._step_started_at = now()
             self._result = DeliveryResult()
+            was_stopped = progress.is_stopped
             try:
                 await self._run_step(step, steps[number : number + _PLANNED_ZONES_MAX], check_current)
             except PushError as error:
                 await self._note_error(step, error)
             else:
                 progress.interruptions.pop(step.is_background, None)
+                if was_stopped and not progress.is_stopped:
+                    self._retry_stopped_zones()
                 progress.stops = 0
                 self.pacer.note_progress()
             self.step = None
@@ -380,6 +383,13 @@ class TargetAttempt:
                 raise error
         progress.is_serial_due = False
         self._note_compared(step._replace(since=0), lambda _: True, {whole_zone(step.zone): error})
+
+    def _retry_stopped_zones(self) -> None:
+        """Give these zones a try at once: they may have shared an outage with the one that works again."""
+        for progress in self._schedule.zones.values():
+            if progress.is_stopped:
+                progress.is_retry_due = True
+                progress.urgent_tries = max(progress.urgent_tries, 1)
 
     async def _has_other_working_zone(self, failed_zone: Name) -> bool:
         zones = self._schedule.zones

@@ -25,6 +25,8 @@ from node.zone.rrset import TXT
 SIGN_EVERY_S = 10.0
 """Seconds between two reports that a long push is still running. The other nodes wait three times as long."""
 _WAITING_PLANS_MAX = 200
+_RETRY_REQUESTS = 10
+"""About so many requests go into one more try of refused zones."""
 
 
 def assignment_order(members: Collection[str], target: str, delivery: Delivery) -> tuple[str, ...]:
@@ -247,6 +249,9 @@ class TargetSchedule:
         self.failed_tries = 1 if is_new else self.failed_tries + 1
         self.failed = dict(failed)
         wait_s = settings.retry_first_s * 2 ** min(self.failed_tries - 1, 30)
+        if self.client is not None and any(error.scope == "target" for error in failed.values()):
+            # It may be an outage of all writes, and failovers wait for its end. Only a tight quota slows us down.
+            wait_s = min(wait_s, max(settings.retry_max_s, _RETRY_REQUESTS * self.client.pacer.spacing_s))
         self.failed_retry_at = now + min(wait_s, verify_every_s(self, settings))
 
 

@@ -52,6 +52,11 @@ class ZoneProgress:
         return 0 if any(key.type == WHOLE_ZONE for key in self.list_refusals()) else self.pushed
 
     @property
+    def is_stopped(self) -> bool:
+        """Whether the zone counts as refused for an error that would otherwise concern the whole target."""
+        return any(error.scope == "target" for error in self.failed.values())
+
+    @property
     def due_at(self) -> float:
         """When the zone next has background work."""
         return max(0.0 if self.is_retry_due or self.is_serial_due else self.read_at, self.waits_until)

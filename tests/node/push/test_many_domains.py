@@ -472,3 +472,21 @@ def test_two_public_zones_with_one_name_fail_over_and_are_reported_at_route53() 
         await sync(nodes)
 
     run(account, 1, scenario)
+
+
+@pytest.mark.parametrize(("kind", "limit_s"), [("route53", 40), ("desec", 900)])
+def test_failovers_follow_soon_after_an_outage_of_all_writes(kind: str, limit_s: int) -> None:
+    """Readings still work, so the outage looks like a fault of each zone."""
+    account = ProviderAccount(kind)
+    ends_at = [0.0]
+    account.break_requests(lambda method, _path: method != "GET" and now() < ends_at[0], 503)
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await sync(nodes)
+        ends_at[0] = now() + 1500
+        for number in range(5):
+            nodes.log.vote(DEAD, up=False, fqdn=www_of(number))
+        await asyncio.sleep(1500)
+        await until(nodes.is_synced, "synced", limit_s=limit_s, every_s=1)
+
+    run(account, 6, scenario)

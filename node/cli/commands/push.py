@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from node.api_types.push import Attempt, PushChange, PushDiff, PushFailure, Records, TargetRow
+from node.cli.decoding import decode
 from node.cli.errors import ExitCode
 from node.cli.kind_commands import changed_spec, command_group, create, object_path
 from node.cli.options import (
@@ -37,7 +38,7 @@ COLUMNS: Sequence[Column[TargetRow]] = (
     field_column("TARGET", lambda row: row.name),
     field_column("KIND", lambda row: row.type),
     Column("SERVER", lambda row: row.server or row.url),
-    field_column("ZONES", lambda row: row.zones),
+    field_column("ZONES", lambda row: row.zones, flexible=True),
     state_column(PUSH_STATES, lambda row: row.state),
     age_column("LAST PUSH", lambda row: row.done_at),
     message_column("DETAIL", lambda row: row.detail),
@@ -189,7 +190,7 @@ def diff_push(session: Session, target: str) -> int:
     Exit code 12 if there are any. Other addresses at the names of services and ALIAS records are listed, too, but
     do not count as differences.
     """
-    reply = session.client.read(PushDiff, f"{object_path(TARGET, target)}/diff")
+    reply = decode(PushDiff, session.client.get_slow(f"{object_path(TARGET, target)}/diff"))
     out = session.out
     if out.is_for_people and reply.note:
         out.line(f"note: {reply.note}")

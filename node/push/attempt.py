@@ -122,6 +122,13 @@ class TargetAttempt:
         return all(progress.read >= self._required for progress in self._schedule.zones.values())
 
     @property
+    def has_pushed_changes(self) -> bool:
+        """Whether the target has taken all changes since its definition, and refuses nothing."""
+        return all(
+            progress.pushed == self.plan and not progress.failed for progress in self._schedule.zones.values()
+        )
+
+    @property
     def delivered(self) -> int:
         """The newest plan that the target has in all zones, except for the records that it refuses."""
         if not self.has_read_required:

@@ -49,6 +49,7 @@ from node.state.apply.push_targets import FAILURES_MAX, NAMES_MAX, TARGET, PushP
 from node.state.model.command import Command
 from node.state.model.command_types import PushedOver, RecordFailure, ReportPush, Target
 from node.state.state import Accepted, Delivery, Refused, State
+from node.state.terms import CHANGES_ARE_PUSHED
 from node.state.texts.problems import failure_text
 from node.util.tasks import start_task
 from node.util.text import pluralize
@@ -402,9 +403,10 @@ class Pusher:
 
         return check_current
 
-    async def _succeeded(self, schedule: TargetSchedule, attempt: TargetAttempt, took_s: float) -> None:
+    async def _succeeded(self, schedule: TargetSchedule, attempt: TargetAttempt, attempt_s: float) -> None:
         schedule.clear_backoff()
         schedule.problem = None
+        schedule.worked_s += attempt_s
         name = schedule.target.name
         delivery = self._state().deliveries.get(name, _NO_DELIVERY)
         plan = attempt.delivered
@@ -413,7 +415,9 @@ class Pusher:
             return
 
         replaced = schedule.replaced_count
+        took_s = schedule.worked_s
         schedule.replaced_count = 0
+        schedule.worked_s = 0.0
         schedule.is_refreshing = False
         if replaced:
             schedule.sent_at = now()
@@ -494,13 +498,14 @@ class Pusher:
         schedule.next_sign_at = now() + SIGN_EVERY_S
         delivery = self._state().deliveries.get(schedule.target.name, _NO_DELIVERY)
         waiting = f"{attempt.count_waiting_zones()} of {pluralize(len(schedule.zones), 'zone')}"
+        start = f"{CHANGES_ARE_PUSHED}; " if attempt.has_pushed_changes else ""
         pace = ", at the rate that the provider allows" if attempt.pacer.spacing_s else ""
         report = ReportPush(
             schedule.target.name,
             self._node,
             delivery.applied_index,
             ok=True,
-            detail=f"still pushing {waiting}{pace}",
+            detail=f"{start}{waiting} left{pace}",
             failures=delivery.failures,
             failed=delivery.failed,
             negative_ttls=delivery.negative_ttls,

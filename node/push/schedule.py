@@ -106,6 +106,8 @@ class TargetSchedule:
     sent_at: float | None = None
     replaced_count: int = 0
     """Number of RRsets that were replaced since the last complete delivery."""
+    worked_s: float = 0.0
+    """The duration of the successful attempts since then."""
     unreported: int | None = None
     """A delivered plan that is not yet recorded in the log."""
     former: FormerTtls = field(default_factory=dict)

@@ -25,6 +25,9 @@ QuotaKind = Literal["zone", "client"]
 UNWRITABLE = "unwritable"
 """The code for records that are right on a push target, which would refuse to change them."""
 
+CHANGES_ARE_PUSHED = "recent changes are pushed"
+"""How a report begins if only the zones of a first push or a refresh are left. The log has no field for that."""
+
 NODE_HALTED = "node halted"
 """The reason with which the leader clears the votes of a node that has halted, for example with a full disk."""
 

@@ -1,16 +1,17 @@
 """Client for Hetzner."""
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 from urllib.parse import quote
 
-from node.push.delivery import PushReplacement
+from node.push.delivery import PushReplacement, RecordKey, ServerRRsets
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.pacing import Rate
 from node.push.providers.base import Provider, ProviderRow, list_types, node_text, zone_text
 from node.push.providers.http_client import Reply, error_message
+from node.state.terms import UNWRITABLE
 from node.zone.name import Name
 from node.zone.rrset import rdata_texts, type_to_text
 
@@ -28,6 +29,26 @@ class Hetzner(Provider):
     rates = (Rate(3_600, 3_600),)
     ttl_min = 60
     types = list_types("A AAAA CAA CNAME DS HINFO HTTPS MX NS PTR RP SRV SVCB TLSA TXT")
+
+    def __init__(self, url: str, token: str) -> None:
+        super().__init__(url, token)
+        self._protected: set[Key] = set()
+        """The RRsets that were protected at their last reading."""
+
+    async def read(self, zone: Name, keys: Collection[Key]) -> ServerRRsets:
+        rrsets = await super().read(zone, keys)
+        self._protected -= set(keys)
+        for key, rows in self.last_rows.items():
+            if any(row.source.get("protection", {}).get("change") for row in rows):
+                self._protected.add(key)
+        return rrsets
+
+    async def prove_writes(self, keys: Collection[RecordKey]) -> dict[RecordKey, PushError]:
+        """Send nothing, since each reading shows which RRsets are protected."""
+        error = PushError(
+            "permanent", UNWRITABLE, "it is protected at Hetzner; lift the protection", scope="records"
+        )
+        return {key: error for key in keys if (key.name, key.type) in self._protected}
 
     def status_of(self, status: int, data: Any) -> int:
         """A zone is locked while another action runs. That has the same status as a protected RRset."""

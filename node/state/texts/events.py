@@ -542,7 +542,7 @@ TEXTS: dict[str, Template] = {
     "target.created": _optional("server"),
     "target.changed": _target_changed,
     "target.deleted": "its records stay on the server",
-    "push.succeeded": lambda values: f"{values.get('node', '')} pushed all changes",
+    "push.succeeded": lambda values: f"{values.get('node', '')} pushed changes",
     "push.failed": _failed_on_node,
     "push.partially_failed": _push_partially_failed,
     "push.paused": "no pushes until it is resumed",

@@ -22,6 +22,7 @@ from tests.support.push.providers import FAKES
 
 DEAD, ALIVE = ADDRESSES
 DAY_S = 86_400
+LATE = ["push_failing", "push_behind"]
 
 
 def run(
@@ -171,8 +172,11 @@ def test_change_that_waits_for_a_minute_makes_the_target_failing() -> None:
         await asyncio.sleep(55)
         assert state_of(nodes.pushers[THIRD]) == "behind"
         await asyncio.sleep(10)
-        assert [list_problems(nodes, node) for node in NODES] == [["push_failing"]] * 3
-        assert "of 40 zones, at the rate that the provider allows" in state_and_reason(nodes.pushers[THIRD])[1]
+        assert [list_problems(nodes, node) for node in NODES] == [LATE] * 3
+        assert (
+            "of 40 zones left, at the rate that the provider allows"
+            in state_and_reason(nodes.pushers[THIRD])[1]
+        )
         await sync(nodes)
 
     run(account, 40, scenario)
@@ -381,7 +385,7 @@ def test_minute_counts_from_the_oldest_change_that_waits() -> None:
             nodes.log.vote(DEAD, up=False, fqdn=www_of(number))
             await asyncio.sleep(0.3)
         await asyncio.sleep(61)
-        assert list_problems(nodes) == ["push_failing"]
+        assert list_problems(nodes) == LATE
 
     run(account, 70, scenario)
 
@@ -391,7 +395,7 @@ def test_replica_shows_a_late_change() -> None:
         nodes.pushers["replica"] = nodes._pusher("replica", PusherSettings())
         async with nodes.running("replica"):
             await asyncio.sleep(65)
-            assert list_problems(nodes, "replica") == ["push_failing"]
+            assert list_problems(nodes, "replica") == LATE
 
     run(ProviderAccount("desec"), 40, scenario)
 
@@ -490,3 +494,34 @@ def test_failovers_follow_soon_after_an_outage_of_all_writes(kind: str, limit_s:
         await until(nodes.is_synced, "synced", limit_s=limit_s, every_s=1)
 
     run(account, 6, scenario)
+
+
+@pytest.mark.parametrize("is_delivered", [False, True])
+def test_first_push_is_critical_only_while_a_failover_waits(is_delivered: bool) -> None:
+    account = ProviderAccount("desec")
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await asyncio.sleep(20)
+        if not is_delivered:
+            account.fake.refused_word = domain_text(39)
+        nodes.log.vote(DEAD, up=False, fqdn=www_of(39))
+        await asyncio.sleep(45)
+        (row,) = target_rows(nodes.log.state, nodes.pushers[THIRD].progress())
+        problem = next(find_push_problems(nodes.log.state, row, 0))
+        assert problem.severity == ("warning" if is_delivered else "critical")
+
+    run(account, 40, scenario)
+
+
+def test_protected_name_at_hetzner_is_reported_before_its_failover() -> None:
+    account = ProviderAccount("hetzner")
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await sync(nodes)
+        account.fake.protected = {(f"www.{domain_text(0)}", "A")}
+        await until(lambda: not nodes.is_synced(), "reported", limit_s=700, every_s=1)
+        assert state_and_reason(nodes.pushers[THIRD])[1].startswith("a failover would be refused: www.")
+        account.fake.protected = set()
+        await sync(nodes)
+
+    run(account, 1, scenario)

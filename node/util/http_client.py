@@ -264,6 +264,8 @@ class _PlainConnection(HTTPConnection):
                     connection = stack.enter_context(socket.socket(family, kind))
                     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                     connection.settimeout(Timeout.resolve_default_timeout(self.timeout))
+                    if self.source_address:
+                        connection.bind(self.source_address)
                     connection.connect(address)
                     stack.pop_all()
                     return connection

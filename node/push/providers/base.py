@@ -107,14 +107,14 @@ class Provider(HttpApi):
         for name in names if len(names) <= self.few_names else (None,):
             try:
                 with self.parsing():
-                    found = grouped(zone, wanted, await self.rows(zone, name))
+                    listed = grouped(zone, wanted, await self.rows(zone, name))
             except PushError as error:
                 if name is None or error.scope == "target" or error.code != "rejected":
                     raise
                 error.scope = "records"  # such as a name with a character that the service does not allow
                 rrsets |= {key: error for key in carried if key[0] == name}
             else:
-                rows_by_key |= {key: rows for key, rows in found.items() if name in (None, key[0])}
+                rows_by_key |= {key: rows for key, rows in listed.items() if name in (None, key[0])}
 
         await asyncio.sleep(
             0

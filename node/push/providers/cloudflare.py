@@ -60,8 +60,8 @@ class Cloudflare(RecordProvider):
             reply = await self.call("GET", "/zones", zone=zone, query={"name": name})
             if reply.data["result"]:
                 # Another account of the user may have the same zone, as a copy that nobody asks.
-                found = min(reply.data["result"], key=lambda row: row.get("status") != "active")
-                return f"/zones/{_id(found)}/dns_records"
+                chosen = min(reply.data["result"], key=lambda row: row.get("status") != "active")
+                return f"/zones/{_id(chosen)}/dns_records"
         raise self.no_zone(zone)
 
     async def rows(self, zone: Name, name: Name | None) -> Iterable[ProviderRow]:

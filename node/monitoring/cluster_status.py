@@ -86,7 +86,7 @@ def local_row(context: NodeContext, *, has_digest: bool = True) -> NodeStatus:
         error=_own_error(context, replica) or None,
         worker_problem=context.worker_problem() or None,
         certificate=_certificate_row(replica.certificate, context.cluster.now_ms()),
-        refusals=dict(replica.refusals),
+        refusals={} if replica.is_disowned else dict(replica.refusals),
         unreadable=_list_unreadable(context, replica),
         secondary_warnings=list(context.dns.monitor.warnings),
         faults=[*faults.present(), *find_resolver_faults(context.delegations, context.state())],
@@ -306,7 +306,8 @@ def node_rows(
         elif isinstance(answer, NodeStatus):
             row = msgspec.structs.replace(answer, **member)
             row.lag_entries = _lag(commit_index, row.applied_index)
-            if name in peers and not peers[name].connected:
+            # The members refuse a removed node, and nothing is wrong with them.
+            if name in peers and not peers[name].connected and not replica.is_disowned:
                 error = f"it runs, but there is no Raft connection with {peers[name].address}"
                 _mark_unreachable(context, row, error, peers[name].last_contact_s)
         elif member["member_role"] == "replica":

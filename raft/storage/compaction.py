@@ -71,6 +71,7 @@ class Compaction:
         self._engine = core.engine
         self._members = core.members
         self._halts = core.halts
+        self._progress = core.progress
         self._snapshot_sender = core.sender.snapshot_sender
         self._machine = machine
         self._store = store
@@ -87,10 +88,6 @@ class Compaction:
         self._counted_index = 0
         self._busy_s = 0.0
         """When the last entry was applied, or a part of a snapshot received."""
-        self._farthest_bytes = 0
-        """The most that was received of a snapshot since the last applied entry."""
-        self.progress_s = now_s()
-        """When this node last came closer to the leader's state. To receive the same bytes again is no progress."""
         self._applied_bytes = 0
         """Size of the entries after ``index`` up to ``_counted_index``."""
         self._obsolete_index = 0
@@ -132,7 +129,7 @@ class Compaction:
         """
         snapshot = self._store.read() if self._store is not None else None
         if snapshot is None:
-            self._check_joins(1)
+            self._check_joins(0)
             return
         meta, pieces = snapshot
         self._restore(meta, pieces)
@@ -142,12 +139,7 @@ class Compaction:
         self._engine.advance_commit(meta.last_index)
 
     def _check_joins(self, index: int) -> None:
-        if self._engine.base_index > index:
-            raise RaftError(
-                "The snapshot is absent or too old for the journal, so the changes between them are missing. "
-                f"{recovery_advice(self._engine.own.id)}",
-                exit_code=EXIT_DISK_FAULT,
-            )
+        check_no_gap(index, self._engine.base_index, recovery_advice(self._engine.own.id))
 
     def _restore(self, meta: SnapshotMeta, pieces: Iterator[bytes]) -> None:
         try:
@@ -160,8 +152,7 @@ class Compaction:
         """The state machine has the state of this snapshot."""
         self.index = self._counted_index = meta.last_index
         self._inherited_index = 0 if meta.program == self._program else meta.last_index
-        self.progress_s = now_s()
-        self._farthest_bytes = 0
+        self._progress.start_over()
         self._applied_bytes = 0
 
     def _restore_log(self, meta: SnapshotMeta, reset: Callable[[list[Entry]], None]) -> None:
@@ -240,8 +231,7 @@ class Compaction:
         engine = self._engine
         if self._counted_index == engine.applied_index:
             return
-        self._busy_s = self.progress_s = now_s()
-        self._farthest_bytes = 0
+        self._busy_s = now_s()
         first = max(self._counted_index + 1, engine.base_index)
         for position in range(first - engine.base_index, engine.applied_index + 1 - engine.base_index):
             self._applied_bytes += len(engine.log[position][0])
@@ -369,8 +359,6 @@ class Compaction:
         store = self._store
         if store is not None and not self._is_received and not self.is_paused:
             self._is_received = store.accept(identity, offset, total, data)
-            if offset + len(data) > self._farthest_bytes:
-                self.progress_s, self._farthest_bytes = now_s(), offset + len(data)
 
     @property
     def received_bytes(self) -> tuple[int, int]:
@@ -379,7 +367,7 @@ class Compaction:
 
     def _noting_progress(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
         for piece in pieces:
-            self.progress_s = now_s()
+            self._progress.note()
             yield piece
 
     def _read_received(self, *, is_repair: bool = False) -> "tuple[SnapshotMeta, Any] | SnapshotDamaged":
@@ -466,6 +454,15 @@ class Compaction:
                 return error
 
         self._start(read, then)
+
+
+def check_no_gap(snapshot_index: int, first_index: int, advice: str) -> None:
+    """Raise ``RaftError`` if the journal begins after the end of the snapshot, which is 0 without one."""
+    if first_index > max(snapshot_index, 1):  # every log begins with an empty entry 1
+        raise RaftError(
+            f"The snapshot is absent or too old for the journal, so the changes between them are missing. {advice}",
+            exit_code=EXIT_DISK_FAULT,
+        )
 
 
 def _log_after(meta: SnapshotMeta) -> list[Entry]:

@@ -14,7 +14,7 @@ import pytest
 from raft.consensus import snapshot_sender
 from raft.errors import EXIT_TRY_AGAIN, RaftError
 from raft.proposal import Committed
-from raft.status import STUCK_S
+from raft.status import STUCK_SHOWN_S
 from raft.storage import compaction, journal_records
 from raft.storage.file_check import READ_S_MIN
 from raft.storage.journal import WalJournal
@@ -408,7 +408,10 @@ def test_follower_that_gets_the_same_bytes_again_and_again_is_stuck() -> None:
 
         transport.send = lose_later_chunks  # type: ignore[method-assign]
         cluster.start(away)
-        assert cluster.wait(lambda: cluster.driver(away).status.stuck_s > 0, 2 * STUCK_S) > STUCK_S * 0.9
+        assert (
+            cluster.wait(lambda: cluster.driver(away).status.stuck_s > 0, 2 * STUCK_SHOWN_S)
+            > STUCK_SHOWN_S * 0.9
+        )
         assert cluster.driver(leader).status.stuck_s == 0
         transport.send = send  # type: ignore[method-assign]
         cluster.wait(lambda: has_all(cluster, away) and not cluster.driver(away).status.stuck_s)

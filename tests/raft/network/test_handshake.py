@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from raft.errors import Refusal
 from raft.formats import FORMAT, OLDEST_FORMAT
 from raft.identity import LocalIdentity, NodeIdentity, Role
-from raft.network.handshake import Handshake, Hello
+from raft.network.handshake import Handshake, Hello, refusal_payload
 
 
 def side(name: str, dialled: str | None, **identity: Any) -> Handshake:
@@ -146,3 +146,29 @@ def test_only_the_clock_of_a_member_is_read(
     with suppress(Refusal):
         side_with_expired_peer(certified, None, readings).receive(payload)
     assert readings == expected
+
+
+@pytest.mark.parametrize(
+    ("name", "differences", "has_majority"),
+    [
+        ("removed", {}, True),
+        ("a", {"accepts_data_dir": lambda *_: False}, True),
+        ("removed", {"has_majority": lambda: False}, False),
+        ("removed", {"cluster_id": lambda: ""}, False),
+        ("removed", {"cluster_id": lambda: "restored"}, False),
+        ("removed", {"members_index": lambda: 5}, False),
+        ("b", {}, False),
+    ],
+    ids=["removed", "replaced", "no majority", "empty", "restored", "no later members", "other refusal"],
+)
+def test_refusal_says_whether_the_cluster_works_without_the_node(
+    name: str, differences: dict[str, Any], has_majority: bool
+) -> None:
+    dialler = side(name, "b", cluster_id=lambda: "first", members_index=lambda: 5)
+    working = {"cluster_id": lambda: "first", "members_index": lambda: 6, "has_majority": lambda: True}
+    with pytest.raises(Refusal) as sent:
+        side("b", None, **working | differences).receive(dialler.start())
+    with pytest.raises(Refusal) as received:
+        dialler.receive(refusal_payload(sent.value))
+    assert received.value.code == sent.value.code
+    assert received.value.has_majority == has_majority

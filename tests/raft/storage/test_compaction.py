@@ -94,13 +94,17 @@ def test_follower_reports_the_bytes_that_it_has_received(node: StoredCore) -> No
 
 
 def test_only_new_bytes_of_a_snapshot_count_as_progress(node: StoredCore) -> None:
-    for offset in range(3):
-        node.clock.now_s += 60
+    def receive_chunk(offset: int) -> None:
+        node.clock.now_s += 5
         node.compaction.receive_chunk("snapshot", offset, 9, b"x")
-        assert node.compaction.progress_s == node.clock.now_s
-    node.clock.now_s += 60
-    node.compaction.receive_chunk("snapshot", 0, 9, b"x")
-    assert node.compaction.progress_s == node.clock.now_s - 60
+        message = {"type": "append_entries", "term": 1, "round": 1, "commit_index": 9, "serialized": None}
+        node.core.on_message(node.peers[0], message)
+
+    for offset in range(3):
+        receive_chunk(offset)
+        assert node.core.progress.idle_s == 0
+    receive_chunk(0)
+    assert node.core.progress.idle_s == 5
 
 
 @pytest.mark.parametrize(

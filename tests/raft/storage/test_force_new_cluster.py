@@ -157,8 +157,8 @@ def write_journal(data_dir: Path, indexes: range, membership: Membership | None 
 
 @pytest.mark.parametrize(
     ("indexes", "last_index"),
-    [(range(1, 30), 29), (range(15, 30), 29), (range(1, 10), 20), (range(0), 20), (range(27, 30), 29)],
-    ids=["an uncut journal", "a cut one", "an older one", "an empty one", "one that begins too late"],
+    [(range(1, 30), 29), (range(15, 30), 29), (range(1, 10), 20), (range(0), 20), (range(20, 30), 29)],
+    ids=["an uncut journal", "a cut one", "an older one", "an empty one", "one that begins at its end"],
 )
 def test_entries_after_the_snapshot_are_kept(tmp_path: Path, indexes: range, last_index: int) -> None:
     write_journal(tmp_path, indexes)
@@ -204,3 +204,13 @@ def test_forced_node_keeps_its_keys_and_refuses_those_of_removed_nodes(
     journal.close()
     assert forced.removed_keys == (("solo", "stolen"), ("n9", "key"))
     assert forced.members[0].key_ids == (() if is_removed else (own_key,))
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True], ids=["absent", "too old"])
+def test_journal_with_a_gap_is_refused(tmp_path: Path, has_snapshot: bool) -> None:
+    write_journal(tmp_path, range(21, 30))
+    if has_snapshot:
+        SnapshotStore(tmp_path / "snapshot", "test").write(SnapshotMeta(20, 1, 19, 1, ()), iter([b"x"]))
+    with pytest.raises(RaftError, match="snapshot is absent or too old"):
+        force_new_cluster(single_node_settings(tmp_path))
+    assert not (tmp_path / "set-aside").exists()

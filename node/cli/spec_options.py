@@ -108,18 +108,24 @@ def public_options(
 
 
 def given_keys(values: dict[str, Any]) -> Json:
-    """Return the written form of the options that were given."""
+    """Return the written form of the options that were given. Raises ``Failure`` if they contradict each other."""
     written: Json = {}
     for name, value in values.items():
         if isinstance(value, tuple):  # a repeatable option: each use gives a list or a table
             for items in value:
                 if isinstance(items, dict):
-                    written.setdefault(name, {}).update(items)
+                    _merge_table(written.setdefault(name, {}), items)
                 else:
                     written.setdefault(name, []).extend(items)
         elif value is not None:
             written[name] = value
     return written
+
+
+def _merge_table(table: Json, items: Json) -> None:
+    for key, value in items.items():
+        if table.setdefault(key, value) != value:
+            raise usage(f'"{key}" is given twice, with different values', "give it once")
 
 
 def require_changes(keys: Json) -> Json:

@@ -7,9 +7,12 @@ from collections.abc import Iterator
 import click
 import pytest
 
+from node.cli.errors import Failure
 from node.cli.main import COMMANDS, SECTIONS, VERBS, cli
 from node.cli.options import CommonOption
+from node.cli.session import Session
 from node.cli.spec_options import SpecCommand
+from tests.support.cli.results import Qdns
 
 KINDS = "zone record service endpoint class catalog push notify user token tsig node".split()  # noqa: SIM905
 ONLY_AT_CREATION = {
@@ -144,3 +147,23 @@ def test_durations_are_written_alike() -> None:
                     option.type.convert(text, option, None)
                 with pytest.raises(click.BadParameter):
                     option.type.convert("1 minute", option, None)
+
+
+@pytest.mark.parametrize("path", [*TREE, "stats"])
+def test_repeated_option_is_used_in_full_or_refused(path: str) -> None:
+    command = TREE.get(path) or cli.get_command(click.Context(cli), path)
+    assert command is not None
+    common = {name for param in cli.params for name in param.opts}
+    for name, option in options_of(command).items():
+        if not (option.is_flag or option.multiple or name in common):
+            with pytest.raises(Failure, match=f"{option.opts[-1]} is given 2 times"):
+                command.make_context(path, [name, "1", f"{option.opts[-1]}=2"], obj=Session())
+
+
+def test_last_common_option_wins(qdns: Qdns) -> None:
+    assert qdns("version", "-o", "table", "-o", "json").out.startswith("{")
+
+
+def test_repeatable_option_may_not_give_a_key_two_values(qdns: Qdns) -> None:
+    result = qdns("catalog", "create", "cat.example", "--group", "a.example=x", "--group", "a.example=y")
+    assert '"a.example" is given twice' in result.err

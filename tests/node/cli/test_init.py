@@ -217,7 +217,7 @@ def test_first_node_behind_nat(qdns: Qdns) -> None:
     ],
 )
 def test_invalid_options(qdns: Qdns, words: tuple[str, ...], message: str) -> None:
-    result = qdns("init", "--cluster", "prod", *words)
+    result = qdns("init", *words, *(() if "--cluster" in words else ("--cluster", "prod")))
     assert result.code in (2, 3)
     assert message in result.err
     assert files_with_modes() == {}

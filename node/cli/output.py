@@ -11,7 +11,7 @@ import os
 import re
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from itertools import chain, product, repeat
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
@@ -194,6 +194,8 @@ class Printer:
     write: Callable[[str], None] = write_line
     options: str = ""
     """Connection options of this command."""
+    csv_titles: list[str] = field(default_factory=list)
+    """The titles of the CSV rows written last. Further rows with the same titles continue that table."""
 
     @property
     def is_for_people(self) -> bool:
@@ -223,20 +225,30 @@ class Printer:
         sys.stdout.flush()
 
     def document(self, value: object) -> None:
-        """Write a value as one JSON document.
+        """Write a value as one JSON document, or as CSV in that format.
 
         In the format ``jsonl``, the document takes a single line. Structs are written as the node sent them.
         """
+        if self.format == "csv":
+            self._write_csv(*_tabulate(json.loads(json.dumps(value, default=_struct_as_sent))))
+            return
         indent = None if self.format == "jsonl" else 2
         text = json.dumps(value, indent=indent, ensure_ascii=False, default=_struct_as_sent)
         self.write(_UNSAFE_IN_JSON.sub(lambda match: f"\\u{ord(match[0]):04x}", text))
+
+    def item(self, value: object) -> None:
+        """Write one item of an endless list for programs: a row of CSV, or else a line of JSON."""
+        if self.format == "csv":
+            self.document([value])
+        else:
+            replace(self, format="jsonl").document(value)
 
     def result(self, value: object, line: str) -> None:
         """Write a line for people, or the value for programs."""
         self.show(value, lambda _value, out: out.line(out.commands(line)))
 
     def show(self, value: T, write: Callable[[T, "Printer"], object]) -> None:
-        """Call ``write`` to write a value for people, or write it as JSON."""
+        """Call ``write`` to write a value for people, or write it as a document."""
         if self.is_for_people:
             write(value, self)
         else:
@@ -263,12 +275,20 @@ class Printer:
             for row in rows:
                 self.document(row)
         elif self.format == "csv":
-            self.write(_csv(rows, columns, headers=self.headers).rstrip("\n"))
+            titles = [column.title.lower().replace(" ", "_") for column in columns]
+            self._write_csv(titles, ([(column.raw or column.text)(row) for column in columns] for row in rows))
         elif self.format == "name":
             for row in rows:
                 self.write(printable(name(row)))
         else:
             self.table(rows, columns)
+
+    def _write_csv(self, titles: list[str], rows: Iterable[Iterable[object]]) -> None:
+        if self.headers and titles and titles != self.csv_titles:
+            self.csv_titles[:] = titles
+            self.write(_csv_line(titles))
+        for row in rows:
+            self.write(_csv_line(row))
 
 
 def _struct_as_sent(struct: object) -> Any:
@@ -277,19 +297,36 @@ def _struct_as_sent(struct: object) -> Any:
     return as_sent(struct)
 
 
-def _csv(rows: Iterable[T], columns: Sequence[Column[T]], *, headers: bool) -> str:
-    """Return rows as CSV (RFC 4180), but with LF at the end of a line."""
+def _tabulate(document: Any) -> tuple[list[str], Iterable[Iterable[object]]]:
+    """Return the titles and rows for JSON data: a row for each item of a list, or for each field of an object."""
+    if not isinstance(document, list):
+        return ["field", "value"], _iter_fields(document)
+    items = [dict(_iter_fields(item)) for item in document]
+    titles = list(dict.fromkeys(chain.from_iterable(items)))
+    return titles, (map(item.get, titles) for item in items)
+
+
+def _iter_fields(value: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[str, object]]:
+    """Yield the plain values in JSON data with their paths, such as ``endpoints.0.address``."""
+    if not isinstance(value, dict | list):
+        yield ".".join(path), value
+        return
+    for key, member in value.items() if isinstance(value, dict) else enumerate(value):
+        yield from _iter_fields(member, (*path, str(key)))
+
+
+_FORMULA_START = re.compile(r"\A(?=[-=+@\t\r])(?!-([0-9]+(\.[0-9]+)?(e[-+][0-9]+)?)?\Z)")
+"""The start of a cell that a spreadsheet may run. A negative number and the dash that means "none" are harmless."""
+
+
+def _csv_line(values: Iterable[object]) -> str:
+    """Return a row of CSV (RFC 4180) without its line end. An apostrophe keeps a cell from being run as a formula."""
     import csv
 
-    text = io.StringIO()
-    writer = csv.writer(text, lineterminator="\n")
-    if headers:
-        writer.writerow([column.title.lower().replace(" ", "_") for column in columns])
-    cells = [column.raw or column.text for column in columns]
-    for row in rows:
-        values = [cell(row) for cell in cells]
-        writer.writerow(["" if value is None else str(value) for value in values])
-    return text.getvalue()
+    line = io.StringIO()
+    # Older versions of Python quote a cell with CR only if the line end has one, as that of the default dialect does.
+    csv.writer(line).writerow("" if value is None else _FORMULA_START.sub("'", str(value)) for value in values)
+    return line.getvalue().removesuffix("\r\n")
 
 
 Json = dict[str, Any]

@@ -133,5 +133,5 @@ def _print_changes(
         if out.is_for_people:
             out.line(f"{clock(moment)}  {key}  {current.get(key, 'gone')}")
         else:
-            replace(out, format="jsonl").document({"at": moment, "about": key, "is": current.get(key)})
+            out.item({"at": moment, "about": key, "is": current.get(key)})
     return current

@@ -317,7 +317,7 @@ def _request_until_answered(session: Session, params: dict[str, str]) -> "NodeRe
 def _write(session: Session, events: list[EventRow], *, line_by_line: bool) -> None:
     """Print events, one per line with --follow."""
     out = session.out
-    if line_by_line and out.format in ("json", "csv"):
+    if line_by_line and out.format == "json":
         out = replace(out, format="jsonl")  # a stream cannot be one document
     if out.is_for_people and line_by_line:
         for row in events:

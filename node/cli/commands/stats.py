@@ -1,6 +1,5 @@
 """The command ``qdns stats``."""
 
-import json
 import math
 import time
 from collections.abc import Iterable, Sequence
@@ -8,7 +7,6 @@ from collections.abc import Iterable, Sequence
 import click
 
 from node.api_types.stats import MissingNode, QueryRow, RecentQueries, Statistics, TopRow
-from node.cli.decoding import as_sent
 from node.cli.errors import ExitCode, usage
 from node.cli.main import Group
 from node.cli.options import Duration, client_options, complete_zones
@@ -65,8 +63,8 @@ def stats(
     reply = session.client.read(
         Statistics, "/v1/stats", by=by, since_s=math.ceil(since), zone=zone, name=name, rcode=rcode, limit=limit
     )
-    if session.out.format == "name":
-        session.out.rows(reply.items, (), lambda row: row.key)
+    if session.out.format in ("name", "csv"):
+        session.out.rows(reply.items, _columns(by, reply.queries), lambda row: row.key)
     else:
         session.out.show(reply, lambda reply, out: _show_table(reply, out, by))
     if len(reply.items) == limit and session.out.is_for_people:
@@ -80,13 +78,16 @@ def _show_table(reply: Statistics, out: Printer, by: str) -> None:
     since = (reply.since or "")[:16].replace("T", " ")
     estimate = "; the rows are estimated from samples" if reply.is_estimate and reply.items else ""
     out.line(f"{total:,} {'query' if total == 1 else 'queries'} since {since} UTC{estimate}")
-    columns: Sequence[Column[TopRow]] = (
+    if reply.items:
+        out.table(reply.items, _columns(by, total))
+
+
+def _columns(by: str, total: int) -> Sequence[Column[TopRow]]:
+    return (
         Column(by.upper(), lambda row: row.key or "(none)", flexible=True),
-        Column("QUERIES", lambda row: f"{row.queries:,}", right=True),
+        Column("QUERIES", lambda row: f"{row.queries:,}", right=True, raw=lambda row: row.queries),
         Column("SHARE", lambda row: f"{min(100, 100 * row.queries / max(1, total)):.1f}%", right=True),
     )
-    if reply.items:
-        out.table(reply.items, columns)
 
 
 def _warn_of_missing(missing: Iterable[MissingNode]) -> None:
@@ -119,10 +120,10 @@ def follow(session: Session, name: str | None, zone: str | None, rcode: str | No
         if reply.has_gap:
             write_stderr("warning: too many queries to show them all; narrow them down with --name")
         for row in reply.items:
-            if out.is_for_people:
-                out.line(_query_line(row))
+            if out.is_for_people or out.format == "name":
+                out.line(_query_line(row) if out.is_for_people else row.name)
             else:
-                out.line(row.name if out.format == "name" else json.dumps(as_sent(row)))
+                out.item(row)
         out.flush()
         time.sleep(POLL_S)
 

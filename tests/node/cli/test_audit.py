@@ -42,6 +42,38 @@ def test_later_changes_prevent_undo(run_commands: RunCommands, cluster: FakeClus
     assert "! record mail.example.org A   it has been changed since" in refused.err
 
 
+@pytest.mark.parametrize(
+    "second", ["record set two.example.org A 192.0.2.2 --lease 30d", "record set kept.example.org A 192.0.2.2"]
+)
+def test_undo_of_several_changes_goes_on_after_a_refusal(
+    run_commands: RunCommands, cluster: FakeCluster, second: str
+) -> None:
+    index = cluster.state.index
+    *_, undone, listed = run_commands(
+        "record set one.example.org A 192.0.2.1",
+        second,
+        "record set three.example.org A 192.0.2.3",
+        "record set kept.example.org A 192.0.2.4",
+        f"undo {index + 1} {index + 2} {index + 3} --yes",
+        "records -o name",
+    )
+    assert "one.example.org" not in listed.out
+    assert "three.example.org" not in listed.out
+    assert undone.code != 0
+    assert f"warning: skipped change {index + 2}: " in undone.err
+    assert f"error: 1 of 3 changes cannot be undone: {index + 2}\n" in undone.err
+
+
+def test_undo_that_must_stop_names_the_remaining_changes(
+    run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    index = cluster.state.index
+    *_, unconfirmed = run_commands(
+        *(f"record set {name}.example.org A 192.0.2.1" for name in "ab"), f"undo {index + 1} {index + 2}"
+    )
+    assert f"these changes remain to be undone: {index + 2} {index + 1}\n" in unconfirmed.err
+
+
 def test_dropped_entries(run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.state.changes.audit_log.ACTOR_ENTRIES_MAX", 1)
     *_, newest, exported, of_other, until_earlier = run_commands(

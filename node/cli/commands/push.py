@@ -7,7 +7,6 @@ from typing import Any
 import click
 
 from node.api_types.push import Attempt, PushChange, PushDiff, PushFailure, Records, TargetRow
-from node.cli.decoding import decode
 from node.cli.errors import ExitCode
 from node.cli.kind_commands import changed_spec, command_group, create, object_path
 from node.cli.options import (
@@ -190,7 +189,7 @@ def diff_push(session: Session, target: str) -> int:
     Exit code 12 if there are any. Other addresses at the names of services and ALIAS records are listed, too, but
     do not count as differences.
     """
-    reply = decode(PushDiff, session.client.get_slow(f"{object_path(TARGET, target)}/diff"))
+    reply = session.client.read(PushDiff, f"{object_path(TARGET, target)}/diff")
     out = session.out
     if out.is_for_people and reply.note:
         out.line(f"note: {reply.note}")

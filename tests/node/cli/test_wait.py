@@ -659,14 +659,27 @@ def test_drain_of_a_server_fails_if_another_name_has_it(
     put(cluster, "mail", ENDPOINT, 60)
     (result,) = run_commands(f"endpoint {words} --wait expired")
     assert result.code == code
-    assert sleeper.sleeps == [31]
+    assert sleeper.sleeps == ([] if code else [31])
     assert "mail.example.org" in result.err
+
+
+@pytest.mark.parametrize("service_name", ["*", "www.example.org"])
+def test_drain_of_a_fallback_fails_without_sleeping(
+    run_commands: RunCommands, sleeper: Sleeper, service_name: str
+) -> None:
+    _, result = run_commands(
+        f"service set www.example.org --fallback {ENDPOINT}",
+        f"endpoint drain {service_name}/{ENDPOINT} --wait expired",
+    )
+    assert result.code == 13
+    assert "it is the fallback" in result.err
+    assert sleeper.sleeps == []
 
 
 def test_drain_of_a_server_waits_for_a_record_that_left_meanwhile(
     run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper
 ) -> None:
-    put(cluster, "mail", ENDPOINT, 60)
+    sleeper.meanwhile.append(lambda: put(cluster, "mail", ENDPOINT, 60))
     sleeper.meanwhile.append(lambda: put(cluster, "mail", SERVER, 60))
     (result,) = run_commands(f"endpoint drain */{ENDPOINT} --wait expired --json")
     assert result.code == 0

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import requests
 
-from node.cli.client import CHECK_TIMEOUT_S
+from node.cli.client import LONG_TIMEOUT_S
 from node.state.model.zone_settings import zone_settings
 from node.state.state import State
 from node.zone.lease import LeaseKey
@@ -261,7 +261,7 @@ def test_check_may_take_longer_than_the_timeout(
 
     monkeypatch.setattr(requests.Session, "request", spy)
     run_commands("zone check example.org --timeout 7")
-    assert timeouts[-1][1] == CHECK_TIMEOUT_S
+    assert timeouts[-1][1] == LONG_TIMEOUT_S
 
 
 def test_several_files_and_directories(run_commands: RunCommands, cluster: FakeCluster) -> None:

@@ -293,7 +293,7 @@ def _parse(path: Path) -> Mapping[str, Any]:
     import tomli
 
     try:
-        text = path.read_text("utf-8")
+        text = path.read_text("utf-8-sig")  # like the node, which accepts a byte order mark
         data = json.loads(text) if path.suffix.lower() == ".json" else tomli.loads(text)
     except (OSError, UnicodeDecodeError, ValueError) as error:
         reason = getattr(error, "strerror", None) or str(error)

@@ -5,6 +5,7 @@
 
 import json
 import re
+import unicodedata
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Literal
@@ -130,11 +131,28 @@ def _render_one(diagnostic: Diagnostic, lines: list[str]) -> str:
     width = len(str(diagnostic.line)) if diagnostic.line else 1
     block = [head, f"{' ' * width}--> {place_of(diagnostic)[:-2]}"]
     if 1 <= diagnostic.line <= len(lines):
-        excerpt, carets = _excerpt(_masked(lines[diagnostic.line - 1], diagnostic), diagnostic)
+        line = _masked(lines[diagnostic.line - 1], diagnostic)
+        excerpt, carets = _excerpt(line, diagnostic)
         block += [f"{' ' * width} |", f"{diagnostic.line} | {excerpt}", f"{' ' * width} | {carets}"]
+        if note := _describe_invisible_character(line):
+            block.append(f"{' ' * width} = note: {note}")
     if diagnostic.suggestion:
         block.append(f"{' ' * width} = help: {diagnostic.suggestion}")
     return "\n".join(block)
+
+
+def _describe_invisible_character(line: str) -> str:
+    """Name the first character that makes a wrong line look right; empty if there is none.
+
+    Text that is copied from a web page or a word processor often has no-break or zero-width spaces.
+    """
+    for column, char in enumerate(line.removesuffix("\r"), 1):
+        if char != "\t" and not char.isprintable():
+            name = unicodedata.name(char, "control character").lower()
+            return (
+                f"column {column} has the invisible character U+{ord(char):04X} ({name}); retype or delete it"
+            )
+    return ""
 
 
 def _masked(line: str, diagnostic: Diagnostic) -> str:

@@ -178,3 +178,9 @@ def test_netrc_and_proxies_are_ignored(
     monkeypatch.setenv("HTTP_PROXY", "http://127.0.0.1:1")
     assert qdns("status").code == 0
     assert "authorization" not in node.requests[-1].headers
+
+
+def test_configuration_may_begin_with_a_byte_order_mark(tmp_path: Path) -> None:
+    path = tmp_path / "cluster.toml"
+    path.write_text('[[nodes]]\nname = "ns1"\n', "utf-8-sig")
+    assert api_address.node_names(path) == ["ns1"]

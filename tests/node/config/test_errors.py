@@ -274,3 +274,18 @@ def test_replicas_do_not_count_as_voters(voters: int, warnings: list[str]) -> No
     nodes = [f'[[nodes]]\nname = "ns{n}"\nraft = "127.0.0.{n}:7300"\n' for n in range(1, voters + 2)]
     config = accepted("".join(nodes) + 'role = "replica"\n', {}, "ns1")
     assert [warning.message for warning in config.warnings] == warnings
+
+
+@pytest.mark.parametrize(
+    ("text", "note"),
+    [
+        ('[cluster]\nname =\u00a0"x"\n', "column 7 has the invisible character U+00A0 (no-break space)"),
+        ("[dns]\n\tudp = tr\u200bue\n", "column 10 has the invisible character U+200B (zero width space)"),
+        ("[dns]\n\ufeff[log]\n", "U+FEFF"),
+        ('[[zones]]\nname = "a.test"\nnameservers = ["ns.test"]\nrecords = "www\u00a0A 192.0.2.1"\n', "U+00A0"),
+    ],
+)
+def test_invisible_character_is_named(text: str, note: str) -> None:
+    with pytest.raises(ConfigError) as raised:
+        loads(text, {}, None)
+    assert note in raised.value.render()

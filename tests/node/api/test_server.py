@@ -6,6 +6,7 @@ import hashlib
 import json
 import socket
 import struct
+from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -587,6 +588,30 @@ def test_body_is_read_after_authentication(cluster: FakeCluster) -> None:
         await server.stop()
 
     asyncio.run(go())
+
+
+@pytest.mark.parametrize("length", ["9999999999", "0" * 5000 + "9999999999"], ids=["plain", "zeros"])
+def test_declared_length_beyond_the_limit_is_refused_before_the_body(cluster: FakeCluster, length: str) -> None:
+    async def work(server: ApiServer, _: httpx.AsyncClient) -> bytes:
+        host, _colon, port = server.addresses[0].rpartition(":")
+        reader, writer = await asyncio.open_connection(host, int(port))
+        head = "PUT /v1/zones/example.org/file HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\n"
+        writer.write(f"{head}Content-Length: {length}\r\n\r\n".encode())
+        status_line = await reader.readline()
+        writer.close()
+        return status_line
+
+    assert b" 413 " in serve(cluster, work)
+
+
+def test_body_in_chunks_is_refused_beyond_the_limit(cluster: FakeCluster) -> None:
+    async def iter_chunks() -> AsyncIterator[bytes]:
+        yield b" " * 20_000
+
+    async def work(_: ApiServer, client: httpx.AsyncClient) -> int:
+        return (await client.put("/v1/zones/example.org", content=iter_chunks())).status_code
+
+    assert serve(cluster, work) == 413
 
 
 def test_zone_file_without_scope_is_not_read(cluster: FakeCluster) -> None:

@@ -1,16 +1,29 @@
 """Explains why a node did not start."""
 
 import contextlib
+import errno
 import os
 import pwd
+import resource
 from pathlib import Path
 
+from node.dns.table.layout import MAPPED_BYTES
 from node.util.shell import quote_word
 
 
 def explain_start_failure(error: Exception, data_dir: Path | None) -> str:
-    """Return the text of the error, or the repair if a start as root has left data that this user cannot use."""
+    """Return the text of the error, or its cause and repair if they are known.
+
+    Such causes are a limit on address space, and a start as root that has left data that this user cannot use.
+    """
     cause = error.__cause__ or error
+    limit_bytes, _ = resource.getrlimit(resource.RLIMIT_AS)
+    if isinstance(cause, OSError) and cause.errno == errno.ENOMEM and limit_bytes != resource.RLIM_INFINITY:
+        return (
+            f"the address space of this process is limited to {limit_bytes / 2**30:.1f} GiB, but a node reserves "
+            f"{MAPPED_BYTES // 2**30} GiB for each answer table, without using that much memory. Remove the limit "
+            "with `ulimit -v unlimited`, or with LimitAS=infinity under systemd"
+        )
     if data_dir is None or not isinstance(cause, PermissionError) or os.geteuid() == 0:
         return str(error)
     path = Path(str(cause.filename))

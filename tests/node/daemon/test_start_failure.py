@@ -2,6 +2,7 @@
 
 import errno
 import os
+import resource
 from pathlib import Path
 from unittest.mock import Mock, patch
 
@@ -40,3 +41,15 @@ def test_repair_names_a_user_without_a_name_by_number() -> None:
 def test_other_errors_keep_their_text(number: int, path: str | None, owner: int) -> None:
     error = OSError(number, os.strerror(number), path)
     assert explain(error, owner) == str(error)
+
+
+@pytest.mark.parametrize(
+    ("limit_bytes", "text"),
+    [
+        (6 * 2**30, "the address space of this process is limited to 6.0 GiB"),
+        (resource.RLIM_INFINITY, "[Errno 12]"),
+    ],
+)
+def test_lack_of_memory_names_a_limit_on_address_space(limit_bytes: int, text: str) -> None:
+    with patch.object(resource, "getrlimit", return_value=(limit_bytes, limit_bytes)):
+        assert explain(OSError(errno.ENOMEM, "Cannot allocate memory"), owner=0).startswith(text)

@@ -3,14 +3,21 @@
 from pathlib import Path
 from pkgutil import resolve_name
 
+from node.state.model.quota_types import DEFAULTS
+
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "limits.md"
-HEAD = """# Limits
+_QUOTA = DEFAULTS["zone"]
+HEAD = f"""# Limits
 
 This page lists the maximum sizes and numbers that are built into quorumdns. \
-No setting raises them, but you can give a zone or a
-token lower limits with [quotas](../guides/customers.md). \
-The allowed range of each setting is in [Configuration](configuration.md),
+No setting raises them. The allowed range of each
+setting is in [Configuration](configuration.md), \
 and [Performance](../performance.md) shows how much load a node can handle.
+
+Each zone also has a [quota](../security.md#quotas), which may refuse a file before these limits do. \
+By default, it allows {_QUOTA["records"]:,}
+records, {_QUOTA["services"]:,} services and {_QUOTA["aliases"]:,} ALIAS records. \
+Raise or lower it with `qdns quota set`.
 
 An *RRset* is all records with the same name and type, for example the two MX records of `example.com`.
 """

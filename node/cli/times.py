@@ -73,10 +73,10 @@ def utc_minute(text: str) -> str:
 
 
 def duration_s(text: str) -> float:
-    """Read ``250ms``, ``5s``, ``2m``, ``1h``, ``7d`` or a number of seconds. Raises ``ValueError``."""
-    from node.util.field_types import parse_any_duration_ms, typed_duration
+    """Read ``250ms``, ``5s``, ``1h30m``, ``1w`` or a number of seconds. Raises ``ValueError``."""
+    from node.util.field_types import parse_typed_duration_s
 
-    return parse_any_duration_ms(typed_duration(text.strip())) / 1000
+    return parse_typed_duration_s(text)
 
 
 def since(text: str) -> datetime:

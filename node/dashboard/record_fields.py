@@ -2,15 +2,17 @@
 
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Literal
 
 from node.api.http.names import read_host, read_type
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.record_index import data_text
+from node.util.field_types import parse_whole_seconds
 from node.util.text import is_whole_number
 from node.zone.name import BadName, Name, format_name, from_text, is_within, relative_text, to_text
-from node.zone.rrset import CAA, SOA, TXT, BadRdata, rdata_from_input, ttl_from_text, type_to_text
+from node.zone.rrset import CAA, SOA, TTL_MAX, TXT, BadRdata, rdata_from_input, type_to_text
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,7 +157,7 @@ def read_seconds(sent: Mapping[str, str], field: str) -> int | None:
     text = sent.get(field, "").replace(" ", "")
     if not text:
         return None
-    seconds = ttl_from_text(text)
-    if seconds is None:
-        raise invalid_body([(f"/{field}", "enter a time such as 300, 5m, 1h or 1d")])
-    return seconds
+    with suppress(ValueError):
+        if (seconds := parse_whole_seconds(text)) <= TTL_MAX:
+            return seconds
+    raise invalid_body([(f"/{field}", "enter a time such as 300, 5m, 1h or 1d")])

@@ -6,6 +6,7 @@
 import itertools
 import re
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from fnmatch import fnmatchcase
 from functools import partial
 from typing import Annotated, Any, ClassVar, Literal, NamedTuple, Self, get_args
@@ -13,7 +14,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from node.util.field_types import Duration, Word
+from node.util.field_types import Duration, Word, parse_whole_seconds
 from node.util.fields import HIDDEN, BadSpecKey, Inline, Key, Spec, Typed, find_problem, keys_of
 from node.util.text import is_whole_number, pluralize
 from node.util.validation import Require, Text
@@ -602,13 +603,13 @@ def _exec_check(text: str, command: str, port: str | None, rest: str) -> Check:
 
 def _push_check(text: str, lease: str, port: str | None, rest: str) -> Check:
     """Parse ``push://60s``: a heartbeat counts for 60 seconds."""
-    unit_s = {"s": 1, "m": 60, "h": 3600}.get(lease[-1:], 0)
-    digits = lease[:-1]
-    if port is not None or rest not in ("", "/") or not unit_s or not is_whole_number(digits):
-        raise BadCheck(
-            f'"{text}" does not say how long a heartbeat is valid', suggestion='write it like "push://60s"'
-        )
-    return Check("push", 0, lease_s=int(digits) * unit_s)
+    # A number without a unit would look like a port.
+    if port is None and rest in ("", "/") and lease[-1:].isalpha():
+        with suppress(ValueError):
+            return Check("push", 0, lease_s=parse_whole_seconds(lease))
+    raise BadCheck(
+        f'"{text}" does not say how long a heartbeat is valid', suggestion='write it like "push://60s"'
+    )
 
 
 def _require_placeholder(text: str, host: str, rest: str) -> None:

@@ -3,7 +3,6 @@
 Lists refuse unknown parameters: a misspelled filter would otherwise return everything.
 """
 
-import re
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, TypeVar, get_args, get_type_hints
@@ -17,6 +16,7 @@ from node.api.http.names import read_name, read_pattern
 from node.api.http.problem_details import Problem, outcome_problem
 from node.api.http.routes import LIMIT_MAX
 from node.api.http.spec_rows import SPEC_IN_ROW
+from node.util.field_types import parse_typed_duration_s
 from node.util.fields import keys_of
 from node.util.text import PATTERN_CHARACTERS_MAX, Glob, is_whole_number
 from node.zone.name import Name, format_name, sort_key
@@ -50,16 +50,12 @@ def page_of_names(names: Iterable[Name], request: Request, limit: int) -> tuple[
     return page, format_name(page[-1]) if start + limit < len(ordered) else None
 
 
-_DURATION = re.compile(r"(\d{1,9}(?:\.\d{1,3})?)(ms|s|m|h)?")
-_SECONDS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, None: 1.0}
-
-
 def read_duration_s(text: str) -> float:
     """Read a duration. Raises ``Problem``."""
-    match = _DURATION.fullmatch(text)
-    if match is None:
-        raise Problem("bad_request", f"{text} is not a duration, such as 30s")
-    return float(match[1]) * _SECONDS[match[2]]
+    try:
+        return parse_typed_duration_s(text)
+    except ValueError as error:
+        raise Problem("bad_request", str(error)) from None
 
 
 FRESH_TIMEOUT_S = 5.0

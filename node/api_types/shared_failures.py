@@ -1,6 +1,7 @@
 """One problem for a server that has failed, or is drained, in several services."""
 
 from collections import Counter, defaultdict
+from operator import add
 
 from msgspec.structs import replace
 
@@ -72,15 +73,24 @@ def _summarize(
     servers: list[EndpointRow], labels: dict[str, str], effects: list[StatusProblem]
 ) -> StatusProblem:
     """Return one problem with the severity of the first effect, which is the worst."""
-    evidence = Counter(vote.evidence for vote in servers[0].votes if not vote.up and vote.evidence)
-    cause = f" ({evidence.most_common(1)[0][0]})" if evidence else ""
-    verb = "is" if len(servers) == 1 else "are"
-    sentences = [f"{_name_some([labels[server.address] for server in servers])} {verb} down{cause}"]
+    names = [labels[server.address] for server in servers]
+    causes = [_describe_cause(server) for server in servers]
+    if len(set(causes)) == 1:
+        verb = "is" if len(servers) == 1 else "are"
+        sentences = [f"{_name_some(names)} {verb} down{causes[0]}"]
+    else:
+        sentences = [f"{_name_some(list(map(add, names, causes)))} are down"]
 
     for effect, (singular, plural) in _EFFECTS.items():
         if fqdns := [problem.subject for problem in effects if problem.effect == effect]:
             sentences.append(f"{len(fqdns)} {singular if len(fqdns) == 1 else plural}: {_name_some(fqdns)}")
     return replace(effects[0], subject="", text=". ".join(sentences), next=["qdns", "service", "list"])
+
+
+def _describe_cause(server: EndpointRow) -> str:
+    """Return what most nodes have seen, in parentheses after a blank; nothing if no node has said."""
+    evidence = Counter(vote.evidence for vote in server.votes if not vote.up and vote.evidence)
+    return f" ({evidence.most_common(1)[0][0]})" if evidence else ""
 
 
 def merge_shared_drains(problems: list[StatusProblem]) -> list[StatusProblem]:

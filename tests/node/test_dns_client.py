@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import struct
+from pathlib import Path
 from unittest.mock import AsyncMock
 
 import dns.edns
@@ -13,7 +14,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.dns_client import BadResponse, Sections, build_query, read_response, resolve_parent_servers
+from node.dns_client import (
+    BadResponse,
+    LookupFailed,
+    Sections,
+    build_query,
+    read_response,
+    read_system_resolvers,
+    resolve_addresses,
+    resolve_parent_servers,
+)
 from node.zone.name import from_text
 from node.zone.rrset import A
 
@@ -122,7 +132,68 @@ def test_proxy_of_systemd_resolved_is_used_only_if_its_stub_fails(
                 raise dns.resolver.NoNameservers
             return []
 
-    monkeypatch.setattr("dns.asyncresolver.Resolver", Resolver)
+    monkeypatch.setattr("node.dns_client._make_system_resolver", Resolver)
     monkeypatch.setattr("dns.asyncresolver.zone_for_name", AsyncMock())
     asyncio.run(resolve_parent_servers(NAME, 1))
     assert asked == [expected]
+
+
+ODD_LINES = [
+    b"nameserver 192.0.2.1,192.0.2.2",
+    b"nameserver dns.example",
+    b"nameserver",
+    b"nameserver 192.0.2.1\x00",
+    b"# ge\xe4ndert",
+    b"search lan..",
+    b"domain " + b"a" * 64,
+    b"options timeout:0 timeout: ndots:x",
+]
+
+
+@pytest.fixture(name="resolv_conf")
+def _resolv_conf(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    path = tmp_path / "resolv.conf"
+    monkeypatch.setattr("node.dns_client._RESOLV_CONF", str(path))
+    return path
+
+
+def find_used_resolver(monkeypatch: pytest.MonkeyPatch) -> dns.resolver.BaseResolver:
+    """Return the resolver of a lookup, which sends nothing."""
+    used = []
+
+    async def resolve_name(resolver: dns.resolver.BaseResolver, _host: str) -> None:
+        used.append(resolver)
+        raise dns.resolver.NXDOMAIN
+
+    monkeypatch.setattr("dns.asyncresolver.Resolver.resolve_name", resolve_name)
+    asyncio.run(resolve_addresses("www.example.org"))
+    return used[0]
+
+
+@pytest.mark.parametrize("line", ODD_LINES)
+def test_odd_line_of_resolv_conf_is_skipped(
+    resolv_conf: Path, monkeypatch: pytest.MonkeyPatch, line: bytes
+) -> None:
+    resolv_conf.write_bytes(line + b"\nnameserver 192.0.2.53 # ours\n")
+    assert read_system_resolvers(str(resolv_conf)) == [("192.0.2.53", 53)]
+    assert find_used_resolver(monkeypatch).nameservers == ["192.0.2.53"]
+
+
+@pytest.mark.parametrize(("text", "address"), [("127.1", "127.0.0.1"), ("fe80::1%lo", "fe80::1%lo")])
+def test_resolver_address_is_read_as_in_the_c_library(resolv_conf: Path, text: str, address: str) -> None:
+    resolv_conf.write_text(f"nameserver {text}\n")
+    assert read_system_resolvers(str(resolv_conf)) == [(address, 53)]
+
+
+@pytest.mark.parametrize(("written_s", "used_s"), [(0, 1), (4, 4)])
+def test_timeout_of_resolv_conf_is_used(
+    resolv_conf: Path, monkeypatch: pytest.MonkeyPatch, written_s: int, used_s: int
+) -> None:
+    resolv_conf.write_text(f"nameserver 192.0.2.53\noptions timeout:{written_s}\n")
+    assert find_used_resolver(monkeypatch).timeout == used_s
+
+
+def test_lookup_fails_without_a_name_server(resolv_conf: Path) -> None:
+    resolv_conf.write_text("nameserver none\n")
+    with pytest.raises(LookupFailed, match="no nameservers"):
+        asyncio.run(resolve_addresses("www.example.org"))

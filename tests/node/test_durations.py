@@ -6,7 +6,7 @@ import pytest
 from node.api.http.query_params import read_duration_s
 from node.cli.times import duration_s
 from node.dashboard.record_fields import read_seconds
-from node.health.check import parse_check
+from node.health.check import read_check
 from node.util.field_types import parse_duration_ms, parse_whole_seconds, write_duration
 
 READERS = {
@@ -24,7 +24,7 @@ def test_duration_means_what_it_does_in_a_zone_file(place: str, text: str) -> No
 
 
 def test_heartbeat_takes_several_units() -> None:
-    assert parse_check("push://1m30s").lease_s == 90
+    assert read_check("push://1m30s").lease_s == 90
 
 
 def test_duration_can_be_typed_as_it_is_shown() -> None:

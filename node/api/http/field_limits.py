@@ -5,7 +5,7 @@ regular expression. Parsers that are slow even below these lengths have lower li
 passwords and ``$GENERATE``.
 """
 
-from node.api.http.http_types import Request
+from node.api.http.http_types import REASON_HEADER, Request
 from node.api.http.problem_details import Problem
 
 HEAD_CHARACTERS_MAX = 16 * 1024
@@ -21,8 +21,9 @@ In the PowerDNS API, ``zone`` is a zone file. Elsewhere it is a name, whose pars
 
 
 def check_head(request: Request) -> None:
-    """Refuse a long path, query parameter or header. Raises ``Problem``."""
-    for name, text in (("the path", request.path), *request.query.items(), *request.headers.items()):
+    """Refuse a long path, query parameter or header. A reason is cut instead. Raises ``Problem``."""
+    headers = {**request.headers, REASON_HEADER: ""}
+    for name, text in (("the path", request.path), *request.query.items(), *headers.items()):
         if len(name) > HEAD_CHARACTERS_MAX or len(text) > HEAD_CHARACTERS_MAX:
             raise _too_long(name, HEAD_CHARACTERS_MAX)
 

@@ -381,3 +381,16 @@ def _name_web1(api: Api) -> None:
     named = service(ONE, "192.0.2.99", fqdn=from_text("named.example.org"))
     web1 = structs.replace(named.endpoints[0], name="web1", tags=("rack7",))
     api.cluster.do(PutService(structs.replace(named, endpoints=(web1, named.endpoints[1]))))
+
+
+@pytest.mark.parametrize("length", [201, 20_000])
+def test_long_reason_is_cut_visibly_and_the_drain_is_made(api: Api, length: int) -> None:
+    reply = api.put(f"{WWW}/endpoints/{ONE}/drain", headers={"Qdns-Reason": "x" * length})
+    assert reply.json()["endpoints"][0]["override"]["reason"] == "x" * 197 + "..."
+    assert "the reason was cut to 200 characters" in reply.headers["Qdns-Warning"]
+
+
+def test_reason_of_200_characters_is_kept(api: Api) -> None:
+    reply = api.put(f"{WWW}/endpoints/{ONE}/drain", headers={"Qdns-Reason": "x" * 200})
+    assert reply.json()["endpoints"][0]["override"]["reason"] == "x" * 200
+    assert "reason" not in reply.headers.get("Qdns-Warning", "")

@@ -1,7 +1,9 @@
 """Times in JSON responses."""
 
-from datetime import UTC, datetime
+from datetime import datetime
 from functools import lru_cache
+
+from node.util.times import to_datetime
 
 DAY_MS = 86_400_000
 
@@ -16,7 +18,7 @@ def format_time(at_ms: int) -> str | None:
 @lru_cache(maxsize=1024)
 def _format_second(at_s: int) -> str:
     """Format a whole second. This is cached, because the status has thousands of times and many share a second."""
-    return f"{datetime.fromtimestamp(at_s, UTC):%Y-%m-%dT%H:%M:%S}"
+    return f"{to_datetime(1000 * at_s):%Y-%m-%dT%H:%M:%S}"
 
 
 def parse_time(text: object) -> int | None:

@@ -4,6 +4,8 @@ from datetime import UTC, datetime, timedelta
 from math import ceil
 from time import time
 
+from node.util.times import to_datetime
+
 
 def now_s() -> float:
     """Return the Unix time. All commands use this clock, so tests can replace it."""
@@ -56,7 +58,7 @@ def clock(text: str | None) -> str:
         return "-"
     try:
         local = parse(text).astimezone()
-    except ValueError:
+    except (ValueError, OverflowError):  # east of Greenwich, the end of the year 9999 is in the next one
         return text
     today = datetime.fromtimestamp(now_s()).astimezone().date()
     return f"{local:%H:%M:%S}" if local.date() == today else f"{local:%Y-%m-%d %H:%M:%S}"
@@ -67,7 +69,7 @@ def utc_minute(text: str) -> str:
 
     It is rounded up, so that the wait is over at that minute.
     """
-    moment = datetime.fromtimestamp(60 * ceil(parse(text).timestamp() / 60), UTC)
+    moment = to_datetime(60_000 * ceil(parse(text).timestamp() / 60))
     is_today = moment.date() == datetime.fromtimestamp(now_s(), UTC).date()
     return f"{moment:%H:%M} UTC" if is_today else f"{moment:%Y-%m-%d %H:%M} UTC"
 
@@ -93,10 +95,10 @@ def begin(text: str) -> str:
     Raises ``ValueError``.
     """
     try:
-        moment = parse(text)
+        begin_s = parse(text).timestamp()
     except ValueError:
-        moment = datetime.fromtimestamp(now_s() + duration_s(text), UTC)
-    return f"{moment.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
+        begin_s = now_s() + duration_s(text)
+    return f"{to_datetime(int(1000 * begin_s)):%Y-%m-%dT%H:%M:%SZ}"
 
 
 def grouped(number: int) -> str:

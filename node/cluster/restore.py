@@ -10,7 +10,6 @@ import os
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from itertools import islice
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -27,6 +26,7 @@ from node.state.snapshot import BadState
 from node.state.state import Refused, State
 from node.util.progress import show_progress
 from node.util.shell import quote_word
+from node.util.times import to_datetime
 from node.zone.dnssec.keys import NO_KEYRING, CannotSign, Keyring
 from raft.formats import FORMAT
 from raft.proposal import Committed, NotCommitted, Outcome
@@ -74,7 +74,7 @@ class BackupFile:
     @property
     def source(self) -> str:
         """The cluster and the time of the backup, as words that can follow "the backup of"."""
-        taken = datetime.fromtimestamp(self.header.taken_at_ms / 1000, UTC)
+        taken = to_datetime(self.header.taken_at_ms)
         return f"{self.header.cluster} from {taken:%Y-%m-%d %H:%M:%S} UTC"
 
 

@@ -1,9 +1,21 @@
-"""Recognize a stored time that was written while the cluster's clock was ahead."""
+"""Stored times, which may be far in the future: a client chose them, or the cluster's clock was ahead."""
 
+from datetime import UTC, datetime, timedelta
 from typing import Final
 
 TOLERANCE_MS: Final = 60_000
 """Upper bound for the difference between two clocks that agree; see ``raft.consensus.clocks``."""
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_LATEST_MS: Final = 253_402_300_799_000
+"""The last second of the year 9999, with which ``datetime`` and RFC 3339 end."""
+
+
+def to_datetime(time_ms: int) -> datetime:
+    """Convert ms since 1970 to a time in UTC. One outside the years 1970 to 9999 becomes the nearest inside them.
+
+    Use it for every stored time: ``datetime.fromtimestamp`` raises for some, and one would break a whole page.
+    """
+    return _EPOCH + timedelta(milliseconds=min(max(time_ms, 0), _LATEST_MS))
 
 
 def is_in_future(time_ms: int, now_ms: int) -> bool:

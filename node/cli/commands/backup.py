@@ -9,7 +9,6 @@ import sys
 import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from datetime import UTC, datetime
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
@@ -28,6 +27,7 @@ from node.cli.session import Session
 from node.cli.times import grouped
 from node.util.progress import show_progress
 from node.util.shell import quote_word
+from node.util.times import to_datetime
 
 if TYPE_CHECKING:
     from node.state.backup import BackupHeader, BackupReader
@@ -344,7 +344,7 @@ def row(name: str, header: "BackupHeader", survey: "SnapshotSummary", size_bytes
 
 def backup_time(header: "BackupHeader") -> str:
     """Return the time of a backup, RFC 3339 in UTC."""
-    return f"{datetime.fromtimestamp(header.taken_at_ms / 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
+    return f"{to_datetime(header.taken_at_ms):%Y-%m-%dT%H:%M:%SZ}"
 
 
 def _count(number: int, noun: str) -> str:

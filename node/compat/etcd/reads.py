@@ -27,6 +27,7 @@ from node.compat.etcd.keys import EtcdProblem, Form
 from node.state.apply.signing import find_own_rrset, own_rrsets
 from node.state.state import State, has_gap, iter_events_after
 from node.util.cancellation import until_cancelled
+from node.util.times import to_datetime
 from node.zone.files.helix import EtcdKey, key_text, write_records
 from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import (
@@ -193,7 +194,7 @@ class KeyTree:
 def expiration(left_s: float, now_ms: int) -> Node:
     """Return etcd's ``ttl`` and ``expiration`` of a lease that ends in ``left_s`` seconds."""
     seconds, milliseconds = divmod(now_ms + int(left_s * 1000), 1000)
-    moment = f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}.{milliseconds:03d}000000Z"
+    moment = f"{to_datetime(1000 * seconds):%Y-%m-%dT%H:%M:%S}.{milliseconds:03d}000000Z"
     return {"expiration": moment, "ttl": max(1, ceil(left_s))}
 
 

@@ -5,7 +5,6 @@ It stands beside the event's kind and subject in responses, notifications and lo
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from datetime import UTC, datetime
 
 from node.health.endpoint_texts import NO_NAMES, OVERRIDE_TEXTS
 from node.health.hosts import KEEP_MS
@@ -20,6 +19,7 @@ from node.state.texts.problems import (
     failures_text,
 )
 from node.util.text import and_more, format_seconds, pluralize
+from node.util.times import to_datetime
 from node.zone.name import from_text
 from node.zone.rrset import type_from_text
 
@@ -365,8 +365,8 @@ def _time_set_back(values: Values) -> str:
 
 def describe_period(values: Values) -> str:
     """Return when a problem lasted, such as ``2026-11-22 03:10:05 to 03:25:40 UTC``."""
-    start = datetime.fromtimestamp(int(values["from_ms"]) // 1000, UTC)
-    end = datetime.fromtimestamp(int(values["until_ms"]) // 1000, UTC)
+    start = to_datetime(int(values["from_ms"]))
+    end = to_datetime(int(values["until_ms"]))
     end_day = "" if end.date() == start.date() else f"{end:%Y-%m-%d} "
     return f"{start:%Y-%m-%d %H:%M:%S} to {end_day}{end:%H:%M:%S} UTC"
 

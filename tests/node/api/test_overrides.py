@@ -3,6 +3,7 @@
 from dataclasses import replace
 from datetime import datetime
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 from msgspec import structs
@@ -394,3 +395,17 @@ def test_reason_of_200_characters_is_kept(api: Api) -> None:
     reply = api.put(f"{WWW}/endpoints/{ONE}/drain", headers={"Qdns-Reason": "x" * 200})
     assert reply.json()["endpoints"][0]["override"]["reason"] == "x" * 200
     assert "reason" not in reply.headers.get("Qdns-Warning", "")
+
+
+@pytest.mark.parametrize(
+    "from_at", ["2100-01-01T00:00:00Z", "9999-12-31T23:59:59Z", "9999-12-31T23:59:59-23:59"]
+)
+def test_maintenance_in_the_far_future_is_refused(api: Api, from_at: str) -> None:
+    reply = api.put(f"{WWW}/maintenance", json={"from_at": from_at})
+    assert reply.status_code == 422
+    assert "more than 10 years ahead" in reply.text
+
+
+def test_maintenance_from_before_1970_begins_now(api: Api) -> None:
+    reply = api.put(f"{WWW}/maintenance", json={"from_at": "0001-01-01T00:00:00Z"})
+    assert reply.json()["maintenance"] == api.put(f"{WWW}/maintenance").json()["maintenance"] | {"index": ANY}

@@ -78,7 +78,8 @@ def _activity_page(context: ApiContext, request: Request) -> Response:
         if len(lines) >= LINES_SHOWN or count == ENTRIES_READ_MAX:
             older = index + 1
             break
-        lines += entry_lines(state, events, is_wanted)
+        with request.failures.isolate(f"change {index}"):
+            lines += entry_lines(state, events, is_wanted)
     return render_page(
         "activity.html.j2",
         context,

@@ -34,7 +34,7 @@ def list_classes(context: ApiContext, request: Request) -> Response:
         part="settings",
         tab="classes",
         command="qdns class list",
-        classes=CLASSES.show_all(context, state),
+        classes=CLASSES.show_all(context, state, request.failures),
         maps=classes.map_rows(state),
         address=address,
         match_text=match_text,

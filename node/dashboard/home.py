@@ -120,7 +120,9 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
             services_note=", ".join(f"{tones[tone]} {word}" for tone, word in words.items() if tones[tone]),
             signed_zones=sum(zone.is_signed for zone in state.zones.values()),
             has_receivers=bool(state.receivers or state.sealed_receivers),
-            activity=list(islice(activity_lines(state, iter_kept_events(state)), ACTIVITY_SHOWN)),
+            activity=list(
+                islice(activity_lines(state, iter_kept_events(state), request.failures), ACTIVITY_SHOWN)
+            ),
         )
 
     return Compute(lambda: show(context.for_thread()))

@@ -28,7 +28,7 @@ _CONTROLS: dict[Literal["pause", "resume", "refresh"], str] = {
 @page(PATH)
 def list_targets(context: ApiContext, request: Request) -> Response:
     """Show the push targets; with ``new`` or ``edit`` also a form."""
-    targets = push.TARGETS.show_all(context, context.state())
+    targets = push.TARGETS.show_all(context, context.state(), request.failures)
     edited = find_edited(request, targets)
     target_type = edited["type"] if edited else request.form.get("type") or request.query.get("new")
     return render_page(

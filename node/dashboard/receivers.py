@@ -31,7 +31,7 @@ def get_receivers(context: ApiContext, request: Request) -> Response:
 
 
 def _render_receivers(context: ApiContext, request: Request, tested: str = "") -> Response:
-    rows = RECEIVERS.show_all(context, context.state())
+    rows = RECEIVERS.show_all(context, context.state(), request.failures)
     for row in rows:
         row["form"] = find_form_key(row["kind"], row["destination"])
     edited = find_edited(request, rows)

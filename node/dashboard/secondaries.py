@@ -42,7 +42,7 @@ async def show_secondaries(context: ApiContext, request: Request) -> Response:
 def show_catalogs(context: ApiContext, request: Request) -> Reply:
     """Show the catalogs, and the form to create or change one."""
     state = context.state()
-    rows = CATALOGS.show_all(context, state)
+    rows = CATALOGS.show_all(context, state, request.failures)
     return render_page(
         "catalogs.html.j2",
         context,

@@ -15,6 +15,7 @@ from node.state.texts.events import event_text, verdict_evidence, with_subject
 from node.state.texts.sentences import describe_event, describe_request
 from node.state.texts.titles import find_service
 from node.state.zone_view import find_readable_entry
+from node.util.failures import Failures
 
 EVENTS_READ_MAX = 5000
 
@@ -53,14 +54,17 @@ class ActivityLine:
     """The tone "ok" for a recovery, "warn" or "bad" for a failure, else empty."""
 
 
-def activity_lines(state: State, events: Iterable[Event], *, service: str = "") -> Iterator[ActivityLine]:
+def activity_lines(
+    state: State, events: Iterable[Event], failures: Failures, *, service: str = ""
+) -> Iterator[ActivityLine]:
     """Yield one line for each change or failure in the events.
 
     ``events`` must be ordered newest first. Votes and other routine events get no line. If these are only the
     events of a ``service``, requests about other objects are shown by their effect on it.
     """
-    for _, group in groupby(islice(events, EVENTS_READ_MAX), attrgetter("index")):
-        yield from entry_lines(state, list(group), service=service)
+    for index, group in groupby(islice(events, EVENTS_READ_MAX), attrgetter("index")):
+        with failures.isolate(f"change {index}"):
+            yield from entry_lines(state, list(group), service=service)
 
 
 def entry_lines(

@@ -34,7 +34,7 @@ def get_keys(context: ApiContext, request: Request) -> Response:
 def _render_keys(
     context: ApiContext, request: Request, created: Row | None = None, tested: Sequence[TsigTestResult] = ()
 ) -> Response:
-    rows = TSIG_KEYS.show_all(context, context.state())
+    rows = TSIG_KEYS.show_all(context, context.state(), request.failures)
     return render_page(
         "tsig_keys.html.j2",
         context,

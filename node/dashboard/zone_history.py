@@ -53,7 +53,8 @@ def _history_page(context: ApiContext, request: Request) -> Response:
             before_restore = number < log.first_own
             identity = identity_for_entry(state, entry, request.identity, before_restore=before_restore)
             can_undo = not before_restore and bool(entry.changes)
-            rows.append(_entry_row(entry, zone.name, identity, can_undo=can_undo))
+            with request.failures.isolate(f"change {entry.index}"):
+                rows.append(_entry_row(entry, zone.name, identity, can_undo=can_undo))
     return render_zone_page(
         "zone_history.html.j2",
         context,

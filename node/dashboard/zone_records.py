@@ -88,11 +88,16 @@ def _records_page(context: ApiContext, request: Request) -> Response:
 
     scopes = () if is_read_only(state, zone) else request.identity.scopes
     records = list(matches.records(paging.start, paging.size))
-    rows = [_row(state, zone, record, scopes) for record in records]
-    findings = _find_problems(state, zone, records)
-    for row, record in zip(rows, records, strict=True):
+    findings: list[Finding] = []
+    with request.failures.isolate("the check of the records"):
+        findings = _find_problems(state, zone, records)
+
+    def build_row(record: IndexedRecord) -> Row:
         at_name = (finding for finding in findings if finding.name == record.rrset.name)
-        row["findings"] = [finding for finding in at_name if finding.type in (0, record.rrset.type)]
+        own_findings = [finding for finding in at_name if finding.type in (0, record.rrset.type)]
+        return _row(state, zone, record, scopes) | {"findings": own_findings}
+
+    rows = request.failures.build_rows(records, build_row, lambda record: format_name(record.rrset.name))
 
     types = sorted(map(type_to_text, {*listing.type_counts, *([] if type_ is None else [type_])}))
     class_rrsets = sorted(

@@ -54,7 +54,9 @@ def _zones_page(context: ApiContext, request: Request) -> Response:
         command="qdns zone list",
         text=text,
         paging=paging,
-        zones=[_list_row(context, state, state.zones[name], changes.get(name)) for name in shown],
+        zones=request.failures.build_rows(
+            shown, lambda name: _list_row(context, state, state.zones[name], changes.get(name)), format_name
+        ),
         total=len(state.zones),
     )
 

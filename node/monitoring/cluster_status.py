@@ -27,6 +27,7 @@ from node.metrics.counters import ProbeSummary
 from node.monitoring.cluster_problems import find_problems
 from node.monitoring.context import NodeContext
 from node.monitoring.delegations import find_resolver_faults
+from node.monitoring.problem_rows import ProblemSearch
 from node.monitoring.replica_rows import best_reports, report_replicas
 from node.monitoring.upgrade_status import newest_read, nodes_blocking_upgrade
 from node.state.model.command import Member
@@ -35,7 +36,7 @@ from node.state.state import State, ZoneView, count_rrsets, is_served
 from node.util.cancellation import until_cancelled
 from node.util.egress import is_own_address
 from node.util.faults import faults
-from node.zone.name import format_name
+from node.zone.name import Name, format_name
 from node.zone.zone import sort_names
 from raft.status import CertificateStatus, PeerStatus, RaftStatus
 
@@ -109,7 +110,9 @@ def monitor_row(context: NodeContext) -> NodeStatus:
     return row
 
 
-def find_own_problems(context: NodeContext, answers: Mapping[str, PeerAnswer]) -> list[StatusProblem]:
+def find_own_problems(
+    context: NodeContext, answers: Mapping[str, PeerAnswer], search: ProblemSearch
+) -> list[StatusProblem]:
     """Return the problems of the status without building the whole document.
 
     A replica leaves out the problems of other nodes. The context must come from ``for_thread``. Each call
@@ -117,13 +120,13 @@ def find_own_problems(context: NodeContext, answers: Mapping[str, PeerAnswer]) -
     """
     state = context.state()
     replica = context.cluster.status()
-    context.zone_checks.scan_signatures(state)
+    with search.isolate("scan of signatures"):
+        context.zone_checks.scan_signatures(state)
     nodes = node_rows(context, answers, has_digest=False)
     if context.node in replica.replica_names:
         nodes = [row for row in nodes if row.name == context.node]
-    return find_problems(
-        context, state, replica, nodes, answers, target_rows(state, context.pushes()), {}, is_for_people=False
-    )
+    pushes = target_rows(state, context.pushes(), search)
+    return find_problems(search, context, state, replica, nodes, answers, pushes, {}, is_for_people=False)
 
 
 def _own_state(context: NodeContext, status: RaftStatus) -> NodeState:
@@ -204,10 +207,17 @@ def build_status(context: NodeContext, answers: Mapping[str, PeerAnswer]) -> Clu
     own = next(row for row in nodes if row.name == context.node)
     newest = max(state.format, newest_read(nodes))
     blocked_by = nodes_blocking_upgrade(newest, nodes) if newest > state.format else ()
-    zones = (state.zones[name] for name in sort_names(state.zones))
-    pushes = target_rows(state, context.pushes())
-    services = {fqdn: service_row(state.services[fqdn]) for fqdn in until_cancelled(sort_names(state.services))}
-    problems = find_problems(context, state, replica, nodes, answers, pushes, services)
+    search = ProblemSearch()
+    zones = search.build_rows(sort_names(state.zones), lambda name: _zone_summary(state, name), format_name)
+    pushes = target_rows(state, context.pushes(), search)
+    services = dict(
+        search.build_rows(
+            until_cancelled(sort_names(state.services)),
+            lambda fqdn: (fqdn, service_row(state.services[fqdn])),
+            format_name,
+        )
+    )
+    problems = find_problems(search, context, state, replica, nodes, answers, pushes, services)
     return ClusterStatus(
         cluster=context.cluster_name,
         health=health_of(problems),
@@ -225,15 +235,17 @@ def build_status(context: NodeContext, answers: Mapping[str, PeerAnswer]) -> Clu
         frozen=context.dns.freshness.frozen_reason() or UNSET,
         behind=context.behind_reason() or UNSET,
         pushes=pushes,
-        zones=[
-            ZoneSummary(
-                zone=format_name(zone.name),
-                serial=zone.serial,
-                rrsets=count_rrsets(state, zone),
-                is_served=is_served(state, zone.name),
-            )
-            for zone in zones
-        ],
+        zones=zones,
+    )
+
+
+def _zone_summary(state: State, name: Name) -> ZoneSummary:
+    zone = state.zones[name]
+    return ZoneSummary(
+        zone=format_name(name),
+        serial=zone.serial,
+        rrsets=count_rrsets(state, zone),
+        is_served=is_served(state, name),
     )
 
 

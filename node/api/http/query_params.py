@@ -115,10 +115,10 @@ def check_parameters(request: Request) -> None:
 def list_response(request: Request, items: Sequence[Row | Struct], after: str | None) -> Row:
     """Return a page of a list with the keys in ``fields``. Raises ``Problem``."""
     fields = _read_fields(request)
-    if fields is None:
-        return {"items": items, "next": after}
-    rows = [{key: row[key] for key in fields if key in row} for row in map(as_dict, items)]
-    return {"items": rows, "next": after}
+    if fields is not None:
+        items = [{key: row[key] for key in fields if key in row} for row in map(as_dict, items)]
+    page = {"items": items, "next": after}
+    return page | {"notes": request.failures.describe()} if request.failures.parts else page
 
 
 def list_page(request: Request, items: Sequence[Row | Struct], key: str) -> Row:

@@ -79,7 +79,9 @@ def list_signed(context: ApiContext, request: Request) -> Response:
     """List the signed zones."""
     state = context.state()
     warnings = replica_warnings(context.cluster.status())
-    rows = [signing_row(state, zone, warnings) for zone in sort_names(state.signing)]
+    rows = request.failures.build_rows(
+        sort_names(state.signing), lambda zone: signing_row(state, zone, warnings), format_name
+    )
     return json_response(list_page(request, rows, "zone"), state.index)
 
 

@@ -10,6 +10,7 @@ such a kind must have ``name``.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial, update_wrapper
 from typing import Any, Literal
@@ -39,6 +40,8 @@ from node.state.apply.sealed_tables import TSIG_KEY
 from node.state.kinds import Kind, key_text
 from node.state.model.command import Command
 from node.state.state import TABLES, State
+from node.util.cancellation import until_cancelled
+from node.util.failures import Failures
 from node.util.fields import Spec
 from node.zone.name import Name, fold_name
 
@@ -71,9 +74,15 @@ class KindRoutes:
     status: Status
     indexes: Indexes
 
-    def show_all(self, context: ApiContext, state: State) -> list[Row]:
-        """Show all objects."""
-        return self._show(context, state, self.indexes(context, state))
+    def show_all(self, context: ApiContext, state: State, failures: Failures) -> list[Row]:
+        """Show all objects, except for those that end up in ``failures``."""
+        indexes = self.indexes(context, state)
+        # All at once is much cheaper for some kinds. After a failure, each is tried alone, which reports it.
+        with suppress(Exception):
+            return self._show(context, state, indexes)
+        return failures.build_rows(
+            until_cancelled(indexes), lambda key: self._show(context, state, {key: indexes[key]})[0], key_text
+        )
 
     def show(self, context: ApiContext, key: Any, state: State) -> Row | None:
         """Show an object; None if it does not exist."""
@@ -110,7 +119,9 @@ class KindRoutes:
     def get_all(self, context: ApiContext, request: Request) -> Reply:
         """Answer with a page of the objects."""
         state = context.state()
-        return json_response(list_page(request, self.show_all(context, state), "name"), state.index)
+        return json_response(
+            list_page(request, self.show_all(context, state, request.failures), "name"), state.index
+        )
 
     def get(self, context: ApiContext, request: Request) -> Reply:
         """Answer with the object that the path names."""

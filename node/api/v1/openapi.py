@@ -254,7 +254,7 @@ def _response_schema(returns: Any) -> Schema:
     notes: Schema = {
         "type": "array",
         "items": {"type": "string"},
-        "description": "notes about items that were dropped from the list",
+        "description": "notes about items that were dropped from the list, or left out after an internal error",
     }
     return {
         "type": "object",

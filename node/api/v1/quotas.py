@@ -55,7 +55,8 @@ def list_quotas(context: ApiContext, request: Request) -> Response:
     """List the defaults, and the quotas of single zones and clients."""
     state = context.state()
     keys: set[tuple[QuotaKind, str]] = {("zone", ALL), ("client", ALL), *state.quotas}
-    return json_response(list_page(request, [_row(state, *key) for key in sorted(keys)], "id"), state.index)
+    rows = request.failures.build_rows(sorted(keys), lambda key: _row(state, *key), " ".join)
+    return json_response(list_page(request, rows, "id"), state.index)
 
 
 @Route("GET", "/v1/quotas/zones/{zone}", QUOTA.read_scope, returns=QuotaRow)

@@ -10,17 +10,20 @@ from node.state.apply.push_targets import PushProgress
 from node.state.model.command_types import RecordFailure
 from node.state.state import Delivery, State
 from node.state.texts.problems import describe_delivery
+from node.util.failures import Failures
 from node.zone.name import format_name
 from node.zone.rrset import type_to_text
 
 
-def target_rows(state: State, pushes: Sequence[PushProgress]) -> list[Row]:
+def target_rows(state: State, pushes: Sequence[PushProgress], failures: Failures) -> list[Row]:
     """Show all push targets, sorted by name, as ``/v1/push`` does."""
-    rows = []
-    for status in iter_target_statuses(state, sorted(state.targets), pushes):
-        stored = state.targets[status.name]
-        rows.append(object_row(stored.spec, status, stored.index))
-    return rows
+    progress_by_name = {progress.target: [progress] for progress in pushes}
+
+    def build_row(name: str) -> Row:
+        (status,) = iter_target_statuses(state, [name], progress_by_name.get(name, ()))
+        return object_row(state.targets[name].spec, status, state.targets[name].index)
+
+    return failures.build_rows(sorted(state.targets), build_row, "push target {}".format)
 
 
 def iter_target_statuses(

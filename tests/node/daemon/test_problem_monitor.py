@@ -323,3 +323,34 @@ def test_silent_voter_and_replica_do_not_delay_the_next_round(cluster: FakeClust
     monitor.check_once = wait_for_both  # type: ignore[method-assign]
     run_virtually(run_rounds)
     assert starts_s[1] - starts_s[0] == pytest.approx(ROUND_S)
+
+
+def test_failure_in_one_check_does_not_hold_back_other_alerts(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    watched = Watched(cluster)
+    monkeypatch.setattr("node.monitoring.cluster_problems.find_class_problems", lambda *_: 1 / 0)
+    watched.run()
+    faults.begin(TABLE)
+    watched.run()
+    faults.end(TABLE.code)
+    watched.run()
+    assert watched.received == [
+        ("problem.started", "check_failed ns1"),
+        ("problem.started", "answers_slow ns1"),
+        ("problem.ended", "answers_slow ns1"),
+    ]
+
+
+def test_check_that_fails_does_not_end_its_own_alert(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    watched = Watched(cluster)
+    faults.begin(TABLE)
+    watched.run()
+    monkeypatch.setattr("node.monitoring.cluster_problems.find_fault_problems", lambda *_: 1 / 0)
+    watched.run()
+    assert watched.received == [
+        ("problem.started", "answers_slow ns1"),
+        ("problem.started", "check_failed ns1"),
+    ]

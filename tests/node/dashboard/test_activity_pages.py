@@ -14,6 +14,7 @@ from node.dashboard.sentences import activity_lines
 from node.state.model.command import CastVotes, ChangeZone, HealthVote, PutZone
 from node.state.model.command_types import PutRRset, ReportProblem
 from node.state.state import Event
+from node.util.failures import Failures
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
 from tests.support.api.authentication import bearer, with_token
@@ -62,7 +63,7 @@ def test_failures_in_one_log_entry_get_a_line_each(cluster: FakeCluster) -> None
         for number, (name, before, after) in enumerate(changes)
     ]
     events.append(Event(9, 3, NOW_MS, "service.down", "c."))
-    assert [line.text for line in activity_lines(cluster.state, reversed(events))] == [
+    assert [line.text for line in activity_lines(cluster.state, reversed(events), Failures())] == [
         "c: 192.0.2.1 is down. c has no healthy endpoint",
         "b: 192.0.2.1 is down",
     ]
@@ -73,7 +74,7 @@ def test_loss_of_a_node_does_not_hide_the_failover_that_follows(cluster: FakeClu
         Event(900, 0, NOW_MS, "node.votes_cleared", "ns3", {"node": "ns3", "why": "no contact"}, "ns1"),
         Event(900, 1, NOW_MS, "verdict.changed", "a. 192.0.2.1", {"before": "up", "after": "down"}, "ns1"),
     ]
-    assert [line.text for line in activity_lines(cluster.state, reversed(events))] == [
+    assert [line.text for line in activity_lines(cluster.state, reversed(events), Failures())] == [
         "a: 192.0.2.1 is down",
         "ns1 lost contact with ns3",
     ]
@@ -97,7 +98,7 @@ def test_line_says_it_once(
     cluster: FakeCluster, kind: str, subject: str, data: dict[str, str], sentence: str
 ) -> None:
     event = Event(900, 0, NOW_MS, kind, subject, data, "ns1", data.get("why", ""))
-    (line,) = activity_lines(cluster.state, [event])
+    (line,) = activity_lines(cluster.state, [event], Failures())
     assert line.text == sentence
     assert line.detail == ""
     assert line.reason == ""

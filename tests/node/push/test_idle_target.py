@@ -19,6 +19,7 @@ from node.state.changes.undo import plan_undo
 from node.state.model.command import ChangeZone, DeleteService, PutService, PutZone
 from node.state.model.command_types import EndpointKey, PutRRset, ReportPush, SetOverrides
 from node.state.wildcard_fallthrough import describe_long_denial
+from node.util.failures import Failures
 from node.zone.name import Name, from_text
 from tests.support.push.memory_target import (
     NODES,
@@ -43,7 +44,7 @@ SHOP = from_text("shop", ZONE)
 
 
 def find_problems(nodes: PusherNodes) -> list[tuple[str, str]]:
-    (row,) = target_rows(nodes.log.state, nodes.pushers[SECOND].progress())
+    (row,) = target_rows(nodes.log.state, nodes.pushers[SECOND].progress(), Failures())
     return [(problem.code, problem.severity) for problem in find_push_problems(nodes.log.state, row, 0)]
 
 
@@ -92,7 +93,7 @@ def test_dead_address_under_an_alias_is_critical(destination: str) -> None:
         log.do(ReportPush(target="far", node=FIRST, index=log.state.index, ok=is_ok, detail="refused"))
 
     def find_problem() -> StatusProblem:
-        (row,) = target_rows(log.state, [PushProgress("far", log.state.index)])
+        (row,) = target_rows(log.state, [PushProgress("far", log.state.index)], Failures())
         (problem,) = find_push_problems(log.state, row, 0)
         return problem
 

@@ -14,6 +14,7 @@ from node.push.settings import PusherSettings
 from node.state.apply.push_targets import TARGET
 from node.state.model.command import PutService
 from node.state.model.command_types import ControlPush
+from node.util.failures import Failures
 from node.zone.name import from_text
 from tests.support.push.memory_target import NODES, service, state_and_reason, state_of, until
 from tests.support.push.nodes import FIRST, SECOND, THIRD, PusherNodes
@@ -49,7 +50,7 @@ async def fail_over(account: ProviderAccount, nodes: PusherNodes, number: int) -
 
 
 def list_problems(nodes: PusherNodes, node: str = THIRD) -> list[str]:
-    (row,) = target_rows(nodes.log.state, nodes.pushers[node].progress())
+    (row,) = target_rows(nodes.log.state, nodes.pushers[node].progress(), Failures())
     return [problem.code for problem in find_push_problems(nodes.log.state, row, 0)]
 
 
@@ -506,7 +507,7 @@ def test_first_push_is_critical_only_while_a_failover_waits(is_delivered: bool) 
             account.fake.refused_word = domain_text(39)
         nodes.log.vote(DEAD, up=False, fqdn=www_of(39))
         await asyncio.sleep(45)
-        (row,) = target_rows(nodes.log.state, nodes.pushers[THIRD].progress())
+        (row,) = target_rows(nodes.log.state, nodes.pushers[THIRD].progress(), Failures())
         problem = next(find_push_problems(nodes.log.state, row, 0))
         assert problem.severity == ("warning" if is_delivered else "critical")
 

@@ -398,12 +398,12 @@ def test_reason_of_200_characters_is_kept(api: Api) -> None:
 
 
 @pytest.mark.parametrize(
-    "from_at", ["2100-01-01T00:00:00Z", "9999-12-31T23:59:59Z", "9999-12-31T23:59:59-23:59"]
+    "from_at", ["2200-01-01T00:00:00Z", "9999-12-31T23:59:59Z", "9999-12-31T23:59:59-23:59"]
 )
 def test_maintenance_in_the_far_future_is_refused(api: Api, from_at: str) -> None:
     reply = api.put(f"{WWW}/maintenance", json={"from_at": from_at})
     assert reply.status_code == 422
-    assert "more than 10 years ahead" in reply.text
+    assert "more than 100 years ahead" in reply.text
 
 
 def test_maintenance_from_before_1970_begins_now(api: Api) -> None:

@@ -51,7 +51,7 @@ def test_durations(expected: float, text: str) -> None:
     assert times.duration_s(text) == expected
 
 
-@pytest.mark.parametrize("text", ["", "soon", "-5s", "5w", "1e3", "5 5", "inf", "nan"])
+@pytest.mark.parametrize("text", ["", "soon", "-5s", "5y", "1e3", "5 5", "inf", "nan"])
 def test_invalid_durations(text: str) -> None:
     with pytest.raises(ValueError, match="is not a duration"):
         times.duration_s(text)

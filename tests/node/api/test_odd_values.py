@@ -118,7 +118,12 @@ WRITES = (
         "PUT",
         SERVICE,
         {
-            "healthcheck": {"url": "https://{}:443/", "host": "a.test", "headers": {"X-A": "b"}, "expect_body": "ok"},
+            "healthcheck": {
+                "url": "https://{}:443/",
+                "host": "a.test",
+                "headers": {"X-A": "b"},
+                "expect_body": "ok",
+            },
             "endpoints": [ENDPOINT, "192.0.2.2"],
             "ttl": 5,
             "max_answers": 2,
@@ -381,3 +386,11 @@ def test_whatever_is_accepted_can_be_shown(
         write_message([notification], 2_000, shows_title=True)
         build_message(MAIL, [notification]).as_bytes()
     assert not failed, "\n".join(failed)
+
+
+@pytest.mark.parametrize(
+    "changes", [{"default_ttl": 2**64}, {"negative_ttl": -1}, {"refresh_s": 2**32}, {"nameservers": ()}]
+)
+def test_plan_with_impossible_settings_is_refused(api: Api, changes: dict[str, Any]) -> None:
+    desired = plan.DesiredState(zones=(PutZone(ZONE, msgspec.structs.replace(SETTINGS, **changes)),))
+    assert api.call("POST", "/v1/apply", content=plan.encode(desired), headers=bearer(ADMIN)).status_code == 422

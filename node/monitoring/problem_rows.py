@@ -59,11 +59,10 @@ class ProblemSearch(Failures):
         problems = self.results[name] = []
         with self.isolate(name):
             problems += find(*arguments, **options)
-            return problems
-        keys = {(problem.code, problem.subject) for problem in problems}
-        problems += (
-            problem for problem in self._earlier.get(name, ()) if (problem.code, problem.subject) not in keys
-        )
+        if name in self.parts:
+            keys = {(problem.code, problem.subject) for problem in problems}
+            earlier = self._earlier.get(name, ())
+            problems += (problem for problem in earlier if (problem.code, problem.subject) not in keys)
         return problems
 
     def list_failures(self, node: str) -> list[StatusProblem]:

@@ -357,6 +357,7 @@ def test_writes_are_valid_without_odd_values(api: Api) -> None:
     assert not refused, "\n".join(refused)
 
 
+@pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", read_seeds("QDNS_ODD_SEEDS", [0]))
 def test_whatever_is_accepted_can_be_shown(
     api: Api, cluster: FakeCluster, run_commands: RunCommands, seed: int

@@ -20,7 +20,7 @@ _RECONNECTS_S: Final = 10.0
 _NOWHERE: Final = (0, 0, 0)
 
 
-class Progress:
+class FollowerProgress:
     """The time since this node last lacked nothing, or came closer to the leader's state."""
 
     def __init__(self, engine: Engine, election: Election) -> None:

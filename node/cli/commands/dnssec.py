@@ -134,7 +134,7 @@ def _warn(*rows: SignedZone | ZoneSigned) -> None:
 def show_status(session: Session, zone: str | None) -> None:
     """Show keys, DS records and signatures."""
     if zone is None:
-        rows = list(session.client.read_items(SignedZone, "/v1/dnssec"))
+        rows = list(session.client.read_shown_items(SignedZone, "/v1/dnssec"))
         session.out.rows(rows, COLUMNS, lambda row: row.zone)
         _warn(*rows)
         return

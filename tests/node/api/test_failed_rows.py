@@ -14,6 +14,9 @@ from node.util.cancellation import RequestCancelled
 from node.util.failures import Failures
 from node.zone.name import from_text
 from tests.support.api.fake_cluster import SETTINGS, WWW, Api, FakeCluster, service
+from tests.support.cli.fixtures import RunCommands, fixture_qdns, fixture_run_commands
+
+__all__ = ["fixture_qdns", "fixture_run_commands"]
 
 SHOP = from_text("shop.example.org")
 LEFT_OUT = "left out after an internal error"
@@ -156,3 +159,18 @@ def test_command_line_shows_the_last_second_of_9999() -> None:
 
 def test_command_line_shows_a_time_that_has_no_local_form() -> None:
     assert times.clock("9999-12-31T23:59:59-23:00") == "9999-12-31T23:59:59-23:00"
+
+
+def test_command_lists_the_other_rows(run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch) -> None:
+    fail_once(monkeypatch, "node.api.v1.services.full_row")
+    (result,) = run_commands("service list")
+    assert "www.example.org" in result.out
+    assert LEFT_OUT in result.err
+
+
+def test_command_does_not_act_on_an_incomplete_list(
+    run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fail_once(monkeypatch, "node.api.v1.zones.zone_row")
+    (result,) = run_commands("zone check")
+    assert "the list /v1/zones is incomplete" in result.err

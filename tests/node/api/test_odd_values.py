@@ -379,7 +379,9 @@ def test_whatever_is_accepted_can_be_shown(
     ]
     results = zip(COMMANDS, run_commands(*COMMANDS), strict=True)
     failed += [
-        f"{line}: {result.err}" for line, result in results if has_any(result.err, ("internal error", "Usage"))
+        f"{line}: {result.err}"
+        for line, result in results
+        if has_any(result.err, ("internal error", "Usage", "refuses the exported file"))
     ]
     for event in cluster.state.events.values():
         notification = Notification("test", event, state=cluster.state)
@@ -395,3 +397,15 @@ def test_whatever_is_accepted_can_be_shown(
 def test_plan_with_impossible_settings_is_refused(api: Api, changes: dict[str, Any]) -> None:
     desired = plan.DesiredState(zones=(PutZone(ZONE, msgspec.structs.replace(SETTINGS, **changes)),))
     assert api.call("POST", "/v1/apply", content=plan.encode(desired), headers=bearer(ADMIN)).status_code == 422
+
+
+@pytest.mark.parametrize(("is_stored", "status"), [(False, 422), (True, 200)])
+@pytest.mark.parametrize("interval_ms", [-1, 2**62])
+def test_plan_may_keep_but_not_set_an_impossible_interval(
+    api: Api, cluster: FakeCluster, interval_ms: int, is_stored: bool, status: int
+) -> None:
+    put = TARGET.put(Target("far", "rfc2136", "127.0.0.1:380", (ZONE,), min_interval_ms=interval_ms))
+    if is_stored:
+        cluster.do(put)
+    content = plan.encode(plan.DesiredState(objects=(put,)))
+    assert api.call("POST", "/v1/apply", content=content, headers=bearer(ADMIN)).status_code == status

@@ -44,9 +44,13 @@ async def get_status(context: ApiContext, request: Request) -> Reply:
     if request.query.get("scope") in ("local", "monitor"):
         return Compute(lambda: _node_status(context.for_thread(has_pushes=False), request))
     replicas = context.cluster.status().replica_names if request.query.get("scope") == "all" else ()
-    return await compute_with_status(
-        context, lambda context, status: json_response(status, context.state().index), replicas=replicas
-    )
+
+    def show(fixed: ApiContext, status: ClusterStatus) -> Response:
+        # Commands such as "qdns service list" show only a part of the status, in which a row may be missing.
+        request.warnings += (problem.text for problem in status.problems if problem.code == "check_failed")
+        return json_response(status, fixed.state().index)
+
+    return await compute_with_status(context, show, replicas=replicas)
 
 
 def _node_status(context: ApiContext, request: Request) -> Response:

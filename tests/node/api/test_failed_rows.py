@@ -161,9 +161,18 @@ def test_command_line_shows_a_time_that_has_no_local_form() -> None:
     assert times.clock("9999-12-31T23:59:59-23:00") == "9999-12-31T23:59:59-23:00"
 
 
-def test_command_lists_the_other_rows(run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch) -> None:
-    fail_once(monkeypatch, "node.api.v1.services.full_row")
-    (result,) = run_commands("service list")
+@pytest.mark.parametrize(
+    ("line", "builder"),
+    [
+        ("endpoint list", "node.api.v1.services.full_row"),
+        ("service list", "node.monitoring.cluster_status.service_row"),
+    ],
+)
+def test_command_lists_the_other_rows(
+    run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch, line: str, builder: str
+) -> None:
+    fail_once(monkeypatch, builder)
+    (result,) = run_commands(line)
     assert "www.example.org" in result.out
     assert LEFT_OUT in result.err
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import ipaddress
+import time
 
 import dns.message
 import dns.query
@@ -17,7 +18,7 @@ from hypothesis import strategies as st
 
 from node.dns.access import Access
 from node.dns.query import parse
-from node.dns.query_types import QueryClient, Send
+from node.dns.query_types import QueryClient, Send, Stream
 from node.dns.respond import respond
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.tcp import StreamSettings
@@ -275,3 +276,19 @@ def test_transfers_of_one_client() -> None:
         transfers.append(server._start_transfer(packet, client, respond(packet, client, log.view())))
     rcodes = [next(transfer)[3] & 15 for transfer in transfers]
     assert rcodes == [dns.rcode.NOERROR, dns.rcode.SERVFAIL, dns.rcode.NOERROR]
+
+
+def test_signed_transfer_ends_with_an_error_at_a_stored_record_that_is_too_large() -> None:
+    log = Log(
+        make_rrset(from_text("t.example"), TXT, 60, [(b"\xfe" + bytes(254)) * 256 + bytes(200)]), access=OPEN
+    )
+    key = dnspython_key(KEYS[from_text("xfr")])
+    request = dns.message.make_query("example.", "AXFR")
+    request.use_tsig(key)
+    stream = respond(request.to_wire(), QueryClient("127.0.0.1", "tcp"), log.view(), 0, int(time.time()))
+    assert isinstance(stream, Stream)
+    context = None
+    for packet in stream.messages:
+        response = dns.message.from_wire(packet, key, request.mac, multi=True, tsig_ctx=context)
+        context = response.tsig_ctx
+    assert response.rcode() == dns.rcode.SERVFAIL

@@ -18,6 +18,7 @@ from node.util.addresses import (
     parse_url,
 )
 from node.util.validation import Model, Parse, Require
+from node.zone.contact import extract_address
 from node.zone.field_types import parse_key_name
 from node.zone.grant import Grant, grant_from_text
 from node.zone.name import Name, from_text
@@ -61,7 +62,7 @@ def _webhook_url(text: str) -> str | Secret:
 
 def _contact(text: str) -> Name:
     """Parse ``user@example.com``, or the domain name that an SOA has for it (RFC 1035 section 8)."""
-    user, at, domain = text.partition("@")
+    user, at, domain = extract_address(text).partition("@")
     if not at:
         return from_text(text)
     escaped = re.sub(r"([.\\])", r"\\\1", user)

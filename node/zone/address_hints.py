@@ -49,7 +49,8 @@ def _head_size(rdata: bytes) -> int:
     return position + 1
 
 
-def _iter_params(rdata: bytes) -> Iterator[tuple[int, bytes]]:
+def iter_params(rdata: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the key and the value of each parameter."""
     position = _head_size(rdata)
     while position + 4 <= len(rdata):
         end = position + 4 + int.from_bytes(rdata[position + 2 : position + 4])
@@ -59,7 +60,7 @@ def _iter_params(rdata: bytes) -> Iterator[tuple[int, bytes]]:
 
 def _split(rdata: bytes) -> tuple[bytes, Params]:
     """Return the priority with the target, and the parameters."""
-    return rdata[: _head_size(rdata)], dict(_iter_params(rdata))
+    return rdata[: _head_size(rdata)], dict(iter_params(rdata))
 
 
 def _join(head: bytes, params: Params) -> bytes:
@@ -75,7 +76,7 @@ def is_auto_value(key: int, value: bytes) -> bool:
 
 def _iter_first_params(rdata: bytes) -> Iterator[tuple[int, bytes]]:
     # Keys ascend (RFC 9460 section 2.2), so the hints are among the first seven of perhaps thousands of parameters.
-    return islice(_iter_params(rdata), max(ADDRESS_TYPES) + 1)
+    return islice(iter_params(rdata), max(ADDRESS_TYPES) + 1)
 
 
 def auto_keys(rdata: bytes) -> list[int]:

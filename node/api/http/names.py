@@ -8,10 +8,12 @@ from heapq import nsmallest
 
 from node.api.http.problem_details import Problem, invalid_body
 from node.state.model.command import ZoneSettings
+from node.state.model.zone_settings import zone_settings
 from node.state.state import State, ZoneView
 from node.state.zone_defaults import initial_settings
 from node.util.shell import quote_word
 from node.util.text import and_more
+from node.zone.contact import contact_problem, extract_address
 from node.zone.name import (
     TEXT_CHARACTERS_MAX,
     BadName,
@@ -111,13 +113,20 @@ def read_rdatas(type_: int, texts: Iterable[str], origin: Name | None, where: st
 
 def read_contact(text: str, zone: Name) -> Name:
     """Read an SOA's mailbox: a name, or an e-mail address (RFC 1035 section 8). Raises ``Problem``."""
-    local, at, domain = text.rpartition("@")
+    local, at, domain = extract_address(text).rpartition("@")
     if not at or text == "@":
         return read_host(text, zone)
     try:
         return from_labels([local.encode(), *iter_labels(from_text(domain))])
     except BadName as error:
         raise Problem("invalid", f"{text!r} is not a valid mailbox: {error}") from None
+
+
+def require_valid_contact(state: State, apex: Name, contact: Name) -> None:
+    """Raise ``Problem`` if a zone would get a new contact that no mail can reach."""
+    problem = contact_problem(contact, apex)
+    if problem and (apex not in state.zones or zone_settings(state.zones[apex]).contact != contact):
+        raise Problem("invalid", problem)
 
 
 def closest_zone(state: State, name: Name) -> Zone | None:

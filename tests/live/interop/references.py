@@ -23,9 +23,10 @@ def missing_programs(*names: str) -> list[str]:
 
 
 class ReferenceServer:
-    """A server with zone files by origin."""
+    """A server with zone files by origin. With ``primary_port``, it transfers the zones, and nobody waits for them."""
 
-    def __init__(self, program: str, folder: Path, zones: Mapping[str, Path]) -> None:
+    def __init__(self, program: str, folder: Path, zones: Mapping[str, Path], primary_port: int = 0) -> None:
+        self.primary_port = primary_port
         self.program = program
         self.folder = folder
         self.zones = zones
@@ -37,7 +38,8 @@ class ReferenceServer:
         words = {"named": self._named, "knotd": self._knotd, "nsd": self._nsd}[self.program]()
         with (self.folder / "log").open("wb") as log:
             self.process = subprocess.Popen(words, stdout=log, stderr=log, cwd=self.folder)
-        self._wait()
+        if not self.primary_port:
+            self._wait()
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -69,8 +71,13 @@ class ReferenceServer:
                     raise AssertionError(f"{self.program} does not serve {origin}:\n{log}")
 
     def _named(self) -> list[str]:
+        role = (
+            f"secondary; primaries {{ 127.0.0.1 port {self.primary_port}; }}"
+            if self.primary_port
+            else "primary"
+        )
         zones = "".join(
-            f'zone "{origin}" {{ type primary; file "{path}"; check-names ignore; }};\n'
+            f'zone "{origin}" {{ type {role}; file "{path}"; check-names ignore; }};\n'
             for origin, path in self.zones.items()
         )
         (self.folder / "named.conf").write_text(
@@ -81,6 +88,7 @@ class ReferenceServer:
     max-udp-size 1232; edns-udp-size 1232; minimal-responses no-auth; minimal-any yes;
     check-integrity no; check-wildcard no; check-mx ignore; check-mx-cname ignore; check-srv-cname ignore;
     version "quorumdns"; server-id "ns1"; hostname "ns1";
+    serial-query-rate 1000; transfers-per-ns 10;
 }};
 controls {{ }};
 {zones}"""
@@ -88,7 +96,10 @@ controls {{ }};
         return [PROGRAMS["named"], "-g", "-n", "1", "-c", str(self.folder / "named.conf")]
 
     def _knotd(self) -> list[str]:
-        zones = "".join(f'  - domain: "{origin}"\n    file: "{path}"\n' for origin, path in self.zones.items())
+        role = "    master: primary\n" if self.primary_port else ""
+        zones = "".join(
+            f'  - domain: "{origin}"\n    file: "{path}"\n{role}' for origin, path in self.zones.items()
+        )
         (self.folder / "knot.conf").write_text(
             f"""server:
     rundir: "{self.folder}"
@@ -102,6 +113,9 @@ controls {{ }};
     nsid: "ns1"
 database:
     storage: "{self.folder}"
+remote:
+  - id: primary
+    address: 127.0.0.1@{self.primary_port or 53}
 template:
   - id: default
     storage: "{self.folder}"
@@ -117,8 +131,10 @@ zone:
         return [PROGRAMS["knotd"], "-c", str(self.folder / "knot.conf")]
 
     def _nsd(self) -> list[str]:
+        role = f"    request-xfr: AXFR 127.0.0.1@{self.primary_port} NOKEY\n" if self.primary_port else ""
         zones = "".join(
-            f'zone:\n    name: "{origin}"\n    zonefile: "{path}"\n' for origin, path in self.zones.items()
+            f'zone:\n    name: "{origin}"\n    zonefile: "{path}"\n{role}'
+            for origin, path in self.zones.items()
         )
         (self.folder / "nsd.conf").write_text(
             f"""server:
@@ -141,6 +157,8 @@ zone:
     rrl-whitelist-ratelimit: 0
     minimal-responses: no
     refuse-any: no
+    xfrd-reload-timeout: 0
+    verbosity: 2
 remote-control:
     control-enable: no
 {zones}"""

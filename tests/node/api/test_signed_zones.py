@@ -84,7 +84,7 @@ def test_generated_records_cannot_be_written(signed: Api, type_: str) -> None:
         "NSEC3": "1 0 0 - 0p9mhaveqvm6t7vbl5lop2u3t2rp3tom A",
         "NSEC3PARAM": "1 0 0 -",
     }
-    refused = signed.put(f"{PATH}/rrsets/a/{type_}", json={"rdatas": [texts[type_]]})
+    refused = signed.put(f"{PATH}/rrsets/{'0' * 32}/{type_}", json={"rdatas": [texts[type_]]})
     assert refused.status_code == 422
     assert "the cluster creates these records itself" in refused.text
 

@@ -822,3 +822,17 @@ def test_work_for_names_in_an_update_is_limited() -> None:
     packet = struct.pack("!6H", 0, 0x2800, 1, 0, 4_001, 0) + question + first + repeated * 4_000
     with pytest.raises(BadUpdate, match=r"record 1\d\d of .* too many long names"):
         read_update(packet, new_log().state.zones[ZONE], ACCESS, next(iter(KEYS)))
+
+
+def test_new_record_that_secondaries_reject_is_refused() -> None:
+    rcode, text = send_update(new_log(), lambda update: update.add("a", 60, "NAPTR", '1 1 u a "!a!b" .'))
+    assert rcode == dns.rcode.REFUSED
+    assert "secondaries would reject" in text
+
+
+def test_stored_record_that_secondaries_reject_can_be_sent_again() -> None:
+    log = Log(rrset("a.example.", "NAPTR", '1 1 u a "!a!b" .'))
+    rcode, _ = send_update(
+        log, lambda update: update.replace("a", 60, "NAPTR", '1 1 u a "!a!b" .', '1 1 u a "" .')
+    )
+    assert rcode == dns.rcode.NOERROR

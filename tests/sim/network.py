@@ -19,7 +19,6 @@ TCP_TIMEOUT_MIN_S = 0.2
 """TCP repeats a lost packet after this time and a round trip, then after twice as long."""
 PART_EVERY_S = 0.06
 """While a long message arrives, its receiver notices so often."""
-_PART_RECEIVED = encode_message(PART_RECEIVED)
 AT_MOST_ONCE = frozenset({"propose", "change", "proposed", "read_index", "read_index_reply"})
 
 
@@ -326,7 +325,8 @@ class Network:
         begin_s = max(self._arrival_s(wire.ends), wire.last_at.get(way, 0.0) + 1e-7)
         arrival_s = wire.last_at[way] = begin_s + len(payload) / self.conditions.bytes_s
         while (begin_s := begin_s + PART_EVERY_S) < arrival_s:
-            self._at(begin_s, lambda: self._deliver_part(wire, source, target))
+            size = len(payload) - round((arrival_s - begin_s) * self.conditions.bytes_s)
+            self._at(begin_s, lambda size=size: self._deliver_part(wire, source, target, size))
         self._at(arrival_s, lambda: self._arrive(wire, source, target, payload, bulk=bulk))
 
     def _arrive(self, wire: Connection, source: str, target: str, payload: bytes, *, bulk: bool) -> None:
@@ -340,9 +340,9 @@ class Network:
             return
         self._deliver(wire, source, target, payload, ghost=late)
 
-    def _deliver_part(self, wire: Connection, source: str, target: str) -> None:
+    def _deliver_part(self, wire: Connection, source: str, target: str, size: int) -> None:
         if not wire.is_broken and not self.is_blocked(source, target):
-            self._deliver(wire, source, target, _PART_RECEIVED, ghost=False)
+            self._deliver(wire, source, target, encode_message(PART_RECEIVED | {"size": size}), ghost=False)
 
     def _deliver(self, wire: Connection, source: str, target: str, payload: bytes, *, ghost: bool) -> None:
         transport = self.transports.get(target)

@@ -78,6 +78,26 @@ def test_bytes_of_the_next_message_count_from_zero(clock: Clock) -> None:
     assert not harness.core.progress.is_stuck
 
 
+def test_long_message_brings_the_leader_back_after_a_lost_packet(clock: Clock) -> None:
+    harness = lagging_follower(clock)
+    harness.tick(0.1)
+    for size in (100, 200, 300):
+        harness.tick(1.5)
+        harness.tick(0.1)
+        assert harness.core.engine.leader is None
+        harness.receive("n2", type="part_received", size=size)
+    assert harness.core.engine.leader is harness.peers["n2"]
+    assert not harness.core.progress.is_stuck
+
+
+@pytest.mark.parametrize(("sender", "term"), [("n3", 1), ("n2", 2)], ids=["other node", "earlier term"])
+def test_long_message_makes_no_other_node_the_leader(clock: Clock, sender: str, term: int) -> None:
+    harness = lagging_follower(clock)
+    harness.core.election.adopt_term(term)
+    harness.receive(sender, type="part_received", size=100)
+    assert harness.core.engine.leader is None
+
+
 def test_time_between_two_connections_counts(clock: Clock) -> None:
     harness = lagging_follower(clock)
     harness.tick(5.0)
@@ -117,3 +137,13 @@ def test_pings_of_a_stuck_node_say_that_it_does_not_follow(
     harness = lagging_follower(clock)
     pings = [message for _, message in harness.tick(idle_s) if message["type"] == "ping"]
     assert {ping["halted"] for ping in pings} == {is_halted}
+
+
+def test_slow_recovery_of_the_disk_does_not_prolong_a_halt(clock: Clock) -> None:
+    """The leader sends nothing to a halted node until a ping says that the halt is over."""
+    harness = lagging_follower(clock)
+    harness.core.halt_for_disk("The disk is full.")
+    harness.tick()
+    clock.now_s += 3.0
+    harness.core.resume()
+    assert {message["halted"] for _, message in harness.tick() if message["type"] == "ping"} == {False}

@@ -255,8 +255,28 @@ def test_long_message_is_noticed_while_it_arrives(monkeypatch: pytest.MonkeyPatc
             b.add_peer(a)
             await until(lambda: a.transport.is_connected(to_b))
             assert a.transport.send(to_b, {"text": "long", "data": bytes(8 << 20)})
-            await until(lambda: b.parts)
+            await until(lambda: b.part_sizes)
             await until(lambda: b.texts() == ["long"])
+
+    asyncio.run(run())
+
+
+def test_bytes_are_noticed_before_their_tls_record_is_complete(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a slow link, a record of 16 KiB takes longer than a follower waits for its leader."""
+    monkeypatch.setattr(connection, "_PART_EVERY_S", -1.0)
+
+    async def run() -> None:
+        a = TransportNode("a")
+        b = TransportNode("b")
+        async with closing(a, b):
+            to_b = a.add_peer(b)
+            to_a = b.add_peer(a)
+            await until(lambda: a.transport.is_connected(to_b) and b.transport.is_connected(to_a))
+            record = a.transport._peers["b"].current.tls.encrypt(bytes(10_000))
+            receiving = b.transport._peers["a"].current
+            receiving.data_received(record[:1400])
+            receiving.data_received(record[1400:2800])
+            assert b.part_sizes == [1400, 2800]
 
     asyncio.run(run())
 

@@ -103,6 +103,8 @@ class ProblemTracker:
     def is_hidden(self, key: ProblemKey) -> bool:
         """Return whether a problem concerns a node whose status is incomplete, and so must not count as resolved."""
         code, subject = key
+        if any(cause == "node_removed" for cause, _ in self.tracked):  # this node no longer looks for others
+            return code != "node_removed"
         if code == NOT_RESOLVING:  # its subject does not say which nodes have reported it
             return any(
                 cause in _HIDING and tracked.rounds_seen <= REBOOT_ROUNDS

@@ -1,6 +1,7 @@
 """Problems reach metrics and receivers without a request, whichever component reports them."""
 
 import asyncio
+import itertools
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
@@ -152,6 +153,34 @@ def test_node_that_was_cut_off_does_not_blame_another_when_it_returns(
 
     watched.run()  # now it has a quorum, and still misses ns3
     assert watched.received == [("node.down", "ns3")]
+
+
+@pytest.mark.parametrize("moments", [[True], [True, False], [False, True]], ids=["all", "ends", "begins"])
+def test_node_that_is_behind_alerts_only_about_itself(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, moments: list[bool]
+) -> None:
+    """``moments`` says whether it is behind at the start of a round, and at its end."""
+    problems = [
+        StatusProblem("node_unreachable", "ns3", "warning", "ns3 is unreachable", None, []),
+        StatusProblem("node_behind", "ns1", "warning", "ns1 is behind", None, []),
+    ]
+    watched = Watched(cluster)
+    monkeypatch.setattr(problem_monitor, "find_own_problems", lambda *_: problems)
+    is_behind = itertools.cycle(moments)
+    monkeypatch.setattr(type(watched.context), "behind_reason", lambda _: "behind" if next(is_behind) else "")
+    watched.run()
+    assert watched.received == [("problem.started", "node_behind ns1")]
+
+
+def test_removed_node_reports_only_its_removal(cluster: FakeCluster) -> None:
+    peers_apart = tuple(replace(peer, connected=False) for peer in cluster.replica.peers)
+    cluster.replica = replace(
+        cluster.replica, role="follower", leader=None, has_quorum=False, peers=peers_apart, is_disowned=True
+    )
+    watched = Watched(cluster)
+    watched.run()
+    assert watched.findings.counts == {("node_removed", "warning"): 1}
+    assert watched.received == [("problem.started", "node_removed ns1")]
 
 
 def test_failed_check_is_a_problem_and_ends_no_other(

@@ -810,6 +810,19 @@ def test_halted_node_does_not_repeat_what_the_leader_has_sent_about_it() -> None
     assert nodes.run(LONG, HALTED) == [("ns1", "problem.started", "node_halted ns2")]
 
 
+@pytest.mark.parametrize("restarts", [False, True], ids=["was cut off", "was off"])
+def test_removed_node_resolves_none_of_its_former_alarms(tmp_path: Path, restarts: bool) -> None:
+    nodes = Nodes(tmp_path)
+    nodes.run(LONG, down("ns4"))
+    nodes.running = {"ns1": nodes.running["ns1"]}
+    if restarts:
+        nodes.start("ns1")
+    nodes.halted = {"ns1"}
+    nodes.has_quorum = False
+    removed = SeenProblem("node_removed", "ns1", "warning", "ns1 was removed")
+    assert nodes.run(LONG, removed) == [("ns1", "problem.started", "node_removed ns1")]
+
+
 def test_halted_node_that_restarts_ends_no_alarm_of_another_node(tmp_path: Path) -> None:
     nodes = Nodes(tmp_path)
     nodes.run(LONG, SLOW, seen_by="ns1")

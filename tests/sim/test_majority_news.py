@@ -3,6 +3,8 @@
 import pytest
 
 from raft.consensus.majority import BELIEVED_S
+from raft.errors import Refusal
+from raft.membership import MembershipChange
 from raft.settings import WITNESS_TAG
 from tests.sim.fault_free import FaultFreeCluster, fault_free_cluster
 
@@ -54,3 +56,26 @@ def test_majority_of_witnesses_says_nothing(monkeypatch: pytest.MonkeyPatch) -> 
         assert informed_nodes(cluster) == set()
         witnesses.clear()
         assert left_out in informed_nodes(cluster)
+
+
+@pytest.mark.parametrize(
+    ("by_voter", "refusal", "is_disowned"),
+    [
+        (True, Refusal("not-a-member", "", by_peer=True, has_majority=True), True),
+        (False, Refusal("not-a-member", "", by_peer=True, has_majority=True), False),
+        (True, Refusal("not-a-member", "", by_peer=True), False),
+        (True, Refusal("data-directory", "", has_majority=True), False),
+    ],
+    ids=["by a voter", "by a replica", "without a majority", "by this node"],
+)
+def test_only_a_voter_of_a_majority_disowns_a_node(by_voter: bool, refusal: Refusal, is_disowned: bool) -> None:
+    with fault_free_cluster() as cluster:
+        leader = cluster.find_leader()
+        name = cluster.followers()[0]
+        cluster.outcome(cluster.change(leader, MembershipChange("add", "n4", cluster.address("n4"), "replica")))
+        cluster.write(name)
+        cluster.network.block(leader, name)
+        cluster.wait(lambda: not cluster.driver(name).status.has_quorum)
+        with cluster.in_turn(name):
+            cluster.network.transports[name].local.refused(leader if by_voter else "n4", refusal)
+            assert cluster.driver(name).core.majority_news.is_disowned() == is_disowned

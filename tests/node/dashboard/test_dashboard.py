@@ -313,3 +313,13 @@ def test_nodes_fold_away_the_numbers_of_raft(api: Api) -> None:
     for word in ("Term", "Applied index", "Committed index", "State digest"):
         assert word not in shown
         assert word in folded
+
+
+def test_long_reason_is_cut_with_a_warning_after_a_question(api: Api) -> None:
+    for address in ("192.0.2.10", "192.0.2.11"):
+        send(api, SERVICE, action="drain", endpoint=address)
+    drain = {"action": "drain", "endpoint": "2001:db8::12"}
+    question = send(api, SERVICE, **drain, reason="x" * 201)
+    (repeated,) = re.findall(r'name="reason"[^>]*>\n([^<]*)<', question.text)
+    reply = send(api, SERVICE, **drain, reason=repeated, allow_empty="on")
+    assert "the reason was cut" in api.get(reply.headers["Location"]).text.lower()

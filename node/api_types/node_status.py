@@ -110,7 +110,7 @@ class NodeStatus(Struct):
             "halted: its disk has failed, or it is a replica that cannot apply the log; "
             "it answers SERVFAIL while a majority works without it, and else from its old data; "
             "diverged: its data differs from that of the majority; "
-            "unknown: no voter has reported on this replica"
+            "unknown: no voter has reported on this replica, or an internal error hides the state"
         ),
     ] = "unreachable"
     term: int | None = None

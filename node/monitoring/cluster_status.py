@@ -35,6 +35,7 @@ from node.state.node_tags import decode
 from node.state.state import State, ZoneView, count_rrsets, is_served
 from node.util.cancellation import until_cancelled
 from node.util.egress import is_own_address
+from node.util.failures import Failures
 from node.util.faults import faults
 from node.zone.name import Name, format_name
 from node.zone.zone import sort_names
@@ -122,7 +123,7 @@ def find_own_problems(
     replica = context.cluster.status()
     with search.isolate("scan of signatures"):
         context.zone_checks.scan_signatures(state)
-    nodes = node_rows(context, answers, has_digest=False)
+    nodes = node_rows(context, answers, search, has_digest=False)
     if context.node in replica.replica_names:
         nodes = [row for row in nodes if row.name == context.node]
     pushes = target_rows(state, context.pushes(), search)
@@ -203,11 +204,13 @@ def build_status(context: NodeContext, answers: Mapping[str, PeerAnswer]) -> Clu
     """Return the status document from this node's view and the status of the others."""
     state = context.state()
     replica = context.cluster.status()
-    nodes = node_rows(context, answers)
+    search = ProblemSearch()
+    if ("check_failed", "critical") in context.findings.counts and not isinstance(state, ZoneView):
+        search.parts["checks for alerts"] = None  # some run only there, such as the scan of signatures
+    nodes = node_rows(context, answers, search)
     own = next(row for row in nodes if row.name == context.node)
     newest = max(state.format, newest_read(nodes))
     blocked_by = nodes_blocking_upgrade(newest, nodes) if newest > state.format else ()
-    search = ProblemSearch()
     zones = search.build_rows(sort_names(state.zones), lambda name: _zone_summary(state, name), format_name)
     pushes = target_rows(state, context.pushes(), search)
     services = dict(
@@ -292,7 +295,11 @@ def _member_row(state: State, status: RaftStatus, name: str, url: str) -> Row:
 
 
 def node_rows(
-    context: NodeContext, answers: Mapping[str, PeerAnswer], *, has_digest: bool = True
+    context: NodeContext,
+    answers: Mapping[str, PeerAnswer],
+    failures: Failures | None = None,
+    *,
+    has_digest: bool = True,
 ) -> list[NodeStatus]:
     """Return a row for each node; for an unreachable one it says why."""
     state = context.state()
@@ -308,10 +315,9 @@ def node_rows(
     )
     reports = best_reports(replica, answers)
     announced = {name: announced_url(peer) for name, peer in peers.items()}
-    rows = []
-    for name in node_names(context, state):
+
+    def build_row(name: str, member: Row) -> NodeStatus:
         answer = _read_status(answers.get(name, PeerAnswer(error="its API address is unknown")))
-        member = _member_row(state, replica, name, announced.get(name, ""))
         if name == context.node:
             row = local_row(context, has_digest=has_digest)
             row.lag_entries = _lag(commit_index, row.applied_index)
@@ -336,6 +342,19 @@ def node_rows(
         row.clock_offset_s = None if offset_s is None else round(offset_s, 3)
         if name in peers and (round_trip_s := peers[name].round_trip_s) is not None:
             row.round_trip_ms = round(1000 * round_trip_s, 1)
+        return row
+
+    failures = failures or Failures()
+    rows = []
+    for name in node_names(context, state):
+        member = _member_row(state, replica, name, announced.get(name, ""))
+        # Without any row, the node would count as removed.
+        row = NodeStatus(**member, state="unknown", error=f"internal error on {context.node}")
+        if name == context.node:  # the steps of an upgrade rely on knowing one version at least
+            row.version = context.version
+            row.reads_format = context.reads_format
+        with failures.isolate(f"node {name}"):  # the name of its check, which then keeps its earlier problems
+            row = build_row(name, member)
         rows.append(row)
     return rows
 

@@ -45,7 +45,8 @@ def find_node_problems(row: NodeStatus, *, is_cut_off: bool) -> Iterator[StatusP
         return
 
     if row.state == "unknown":
-        yield problem_row("replica_unknown", "warning", f"the state of {name} is unknown: {row.error}", *show)
+        code = "replica_unknown" if row.member_role == "replica" else "node_status_unknown"
+        yield problem_row(code, "warning", f"the state of {name} is unknown: {row.error}", *show)
     if row.state == "starting":
         text = f"{name} is starting and answers SERVFAIL: {row.error or 'catching up with the leader'}"
         yield problem_row("node_starting", "warning", text, *show)

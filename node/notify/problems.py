@@ -79,18 +79,28 @@ class ProblemTracker:
     def __init__(self) -> None:
         self.tracked: dict[ProblemKey, TrackedProblem] = {}
         self._rounds = 0
+        self._visible: set[ProblemKey] | None = None
+        """While a check fails, the problems that were tracked meanwhile. That check may hide any other."""
 
     @property
     def is_starting(self) -> bool:
         return self._rounds < START_ROUNDS
 
-    def update(self, problems: Iterable[SeenProblem], *, is_complete: bool = True, now_ms: int = 0) -> None:
+    def update(
+        self,
+        problems: Iterable[SeenProblem],
+        *,
+        is_complete: bool = True,
+        has_failed_check: bool = False,
+        now_ms: int = 0,
+    ) -> None:
         """Take the problems of one round. Unless the list ``is_complete``, no problem ends."""
         self._rounds += 1
         present = {problem.key: problem for problem in self._limit(_merge(problems))}
         for key, problem in present.items():
             self._note_seen(self.tracked.setdefault(key, TrackedProblem(problem, now_ms)), problem)
         self._mark_consequences(present)
+        self._visible = {*(self._visible or ()), *self.tracked} if has_failed_check else None
         for key, tracked in list(self.tracked.items()):
             if key in present or not is_complete or (tracked.rounds_begun and self.is_hidden(key)):
                 continue
@@ -101,7 +111,9 @@ class ProblemTracker:
                     logger.info("problem.ended", code=key[0], subject=key[1])
 
     def is_hidden(self, key: ProblemKey) -> bool:
-        """Return whether a problem concerns a node whose status is incomplete, and so must not count as resolved."""
+        """Return whether a problem must not count as resolved: a check fails, or its node's status is incomplete."""
+        if self._visible is not None and key not in self._visible:  # such as an alarm from before a restart
+            return True
         code, subject = key
         if any(cause == "node_removed" for cause, _ in self.tracked):  # this node no longer looks for others
             return code != "node_removed"

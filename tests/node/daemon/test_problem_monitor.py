@@ -57,7 +57,7 @@ def cluster() -> FakeCluster:
 class Watched:
     """The problem monitor of one node; ``answers`` holds the responses of the other nodes."""
 
-    def __init__(self, cluster: FakeCluster, **fields: Any) -> None:
+    def __init__(self, cluster: FakeCluster, data_dir: Path | None = None, **fields: Any) -> None:
         self.answers = peers(cluster)
         self.asked: list[Sequence[str]] = []
         self.received: list[tuple[str, str]] = []
@@ -67,7 +67,7 @@ class Watched:
         )
         self.context = context
         self.findings = context.findings
-        self.monitor = ProblemMonitor(context, self._send)
+        self.monitor = ProblemMonitor(context, self._send, data_dir=data_dir)
         self.monitor._peers.ask = self.monitor._replicas.ask = self._ask  # type: ignore[method-assign,assignment]
 
     def _refuse_digest(self) -> tuple[int, str]:
@@ -383,3 +383,42 @@ def test_check_that_fails_does_not_end_its_own_alert(
         ("problem.started", "answers_slow ns1"),
         ("problem.started", "check_failed ns1"),
     ]
+
+
+def test_check_that_fails_since_a_restart_does_not_end_its_alert(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    faults.begin(TABLE)
+    former = Watched(cluster, tmp_path)
+    former.run()
+    asyncio.run(former.monitor.stop())
+    watched = Watched(cluster, tmp_path)
+    with monkeypatch.context() as patch:
+        patch.setattr("node.monitoring.cluster_problems.find_fault_problems", lambda *_: 1 / 0)
+        watched.run()
+    assert watched.received == [("problem.started", "check_failed ns1")]
+    faults.end(TABLE.code)
+    watched.run()
+    assert ("problem.ended", "answers_slow ns1") in watched.received
+
+
+def test_failed_row_of_a_node_does_not_end_its_alert(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    watched = Watched(cluster)
+    faults.begin(TABLE)
+    watched.run()
+    monkeypatch.setattr("node.monitoring.cluster_status.local_row", lambda *_, **__: 1 / 0)
+    watched.run()
+    assert ("problem.started", "check_failed ns1") in watched.received
+    assert ("problem.ended", "answers_slow ns1") not in watched.received
+
+
+def test_status_shows_a_failed_check_that_only_the_monitor_runs(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    watched = Watched(cluster)
+    monkeypatch.setattr(type(watched.context.zone_checks), "scan_signatures", lambda *_: 1 / 0)
+    watched.run()
+    status = read_status(cluster.context(findings=watched.findings), peers(cluster))
+    assert [problem["code"] for problem in status["problems"]] == ["check_failed"]

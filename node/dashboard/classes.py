@@ -35,7 +35,7 @@ def list_classes(context: ApiContext, request: Request) -> Response:
         tab="classes",
         command="qdns class list",
         classes=CLASSES.show_all(context, state, request.failures),
-        maps=classes.map_rows(state),
+        maps=classes.map_rows(state, request.failures),
         address=address,
         match_text=match_text,
         class_keys=options(ClientClass),
@@ -49,7 +49,8 @@ def get_class(context: ApiContext, request: Request) -> Reply:
     name = request.values["class"]
     client_class = CLASSES.show(context, CLASSES.find_key(context, state, name), state)
     assert client_class is not None
-    rows = classes.rrset_rows(state, (rrset for rrset in iter_class_rrsets(state) if rrset.class_name == name))
+    rrsets = (rrset for rrset in iter_class_rrsets(state) if rrset.class_name == name)
+    rows = classes.rrset_rows(state, rrsets, request.failures)
     edited_key = request.form.get("key") or request.query.get("edit")
     edited = next((as_dict(row) for row in rows if row.key == edited_key), {})
     paging = read_page(request.query, len(rows))

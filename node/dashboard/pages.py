@@ -5,7 +5,6 @@ from starlette.responses import RedirectResponse, Response
 from node.api.context import ApiContext
 from node.api.http.http_types import Compute, Request
 from node.api.http.problem_details import Problem
-from node.api.http.query_params import read_limit
 from node.api.v1.events import explanation_row
 from node.api.v1.search import find_rows
 from node.api.waiting.caches import confirm_unused, find_use, find_withdrawn_use
@@ -95,7 +94,7 @@ def _search_page(
     error = ""
     try:
         if words:
-            matches, is_cut = find_rows(context, words, read_limit(request))
+            matches, is_cut = find_rows(context, request, words)
     except Problem as problem:
         error = problem.detail
     use = _find_server(context, request, words)

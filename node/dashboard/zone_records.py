@@ -122,7 +122,7 @@ def _records_page(context: ApiContext, request: Request) -> Response:
         read_only=why_read_only(state, apex) if is_read_only(state, zone) else "",
         default_ttl=write_seconds(default_ttl(state, apex)),
         record_fields=record_fields,
-        class_rows=rrset_rows(state, class_rrsets[:CLASS_RRSETS_SHOWN]),
+        class_rows=rrset_rows(state, class_rrsets[:CLASS_RRSETS_SHOWN], request.failures),
         class_count=len(class_rrsets),
     )
 

@@ -37,6 +37,7 @@ from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.state import State
 from node.state.zone_defaults import default_ttl
 from node.util.addresses import read_plain
+from node.util.failures import Failures
 from node.util.text import Glob
 from node.zone import class_map
 from node.zone.name import format_name, to_text
@@ -73,7 +74,7 @@ CLASSES = add_routes(CLASS, status=Status(ClassStatus, _iter_statuses), list_acc
 
 
 def _map_row(name: str, state: State) -> ClassMapRow | None:
-    return next((row for row in map_rows(state) if row.name == name), None)
+    return _show_map(state, name) if name in state.class_maps else None
 
 
 def read_client(text: str) -> str:
@@ -106,20 +107,22 @@ def client_row(state: State, text: str) -> ClientRow:
 # --- maps -----------------------------------------------------------------------------------------
 
 
-def map_rows(state: State) -> list[ClassMapRow]:
+def map_rows(state: State, failures: Failures) -> list[ClassMapRow]:
     """Show all maps."""
-    rows = []
-    for name, stored in sorted(state.class_maps.items()):
-        ranges = class_map.count_ranges(class_map.decompress_layer(stored.data))
-        rows.append(ClassMapRow(name, list(stored.classes), ranges, stored.source, stored.index))
-    return rows
+    return failures.build_rows(sorted(state.class_maps), partial(_show_map, state), "map {}".format)
+
+
+def _show_map(state: State, name: str) -> ClassMapRow:
+    stored = state.class_maps[name]
+    ranges = class_map.count_ranges(class_map.decompress_layer(stored.data))
+    return ClassMapRow(name, list(stored.classes), ranges, stored.source, stored.index)
 
 
 @Route("GET", "/v1/class-maps", "read", returns=list[ClassMapRow])
 def list_maps(context: ApiContext, request: Request) -> Response:
     """List the maps of networks to classes; earlier ones win."""
     state = context.state()
-    return json_response(list_page(request, map_rows(state), "name"), state.index)
+    return json_response(list_page(request, map_rows(state, request.failures), "name"), state.index)
 
 
 @Route(
@@ -154,24 +157,27 @@ def delete_map(context: ApiContext, request: Request) -> Proposal:
 # --- records --------------------------------------------------------------------------------------
 
 
-def rrset_rows(state: State, rrsets: Iterable[ClassRRset]) -> list[ClassRRsetRow]:
+def rrset_rows(state: State, rrsets: Iterable[ClassRRset], failures: Failures) -> list[ClassRRsetRow]:
     """Show RRsets of classes, sorted by name."""
-    rows = [
-        ClassRRsetRow(
-            key=f"{classes.describe_key(stored.key)} in {format_name(stored.zone)}",
-            class_name=stored.class_name,
-            zone=format_name(stored.zone),
-            name=to_text(stored.rrset.name),
-            type=type_to_text(stored.rrset.type),
-            ttl=stored.rrset.ttl,
-            rdatas=[rdata_to_text(stored.rrset.type, rdata) for rdata in stored.rrset.rdatas],
-            comment="; ".join(stored.rrset.comment_texts),
-            problem=classes.unserved_reason(state, stored) or "",
-            index=stored.index,
-        )
-        for stored in rrsets
-    ]
+    rows = failures.build_rows(
+        rrsets, partial(_show_rrset, state), lambda stored: classes.describe_key(stored.key)
+    )
     return sorted(rows, key=lambda row: row.key)
+
+
+def _show_rrset(state: State, stored: ClassRRset) -> ClassRRsetRow:
+    return ClassRRsetRow(
+        key=f"{classes.describe_key(stored.key)} in {format_name(stored.zone)}",
+        class_name=stored.class_name,
+        zone=format_name(stored.zone),
+        name=to_text(stored.rrset.name),
+        type=type_to_text(stored.rrset.type),
+        ttl=stored.rrset.ttl,
+        rdatas=[rdata_to_text(stored.rrset.type, rdata) for rdata in stored.rrset.rdatas],
+        comment="; ".join(stored.rrset.comment_texts),
+        problem=classes.unserved_reason(state, stored) or "",
+        index=stored.index,
+    )
 
 
 @Route(
@@ -205,7 +211,7 @@ def list_rrsets(context: ApiContext, request: Request) -> Reply:
             and pattern.matches(format_name(class_rrset.rrset.name))
         )
 
-    rows = rrset_rows(state, filter(is_wanted, classes.iter_class_rrsets(state)))
+    rows = rrset_rows(state, filter(is_wanted, classes.iter_class_rrsets(state)), request.failures)
     return json_response(list_page(request, rows, "key"), state.index)
 
 
@@ -216,7 +222,7 @@ def _read_key(state: State, request: Request) -> ClassRRsetKey:
 
 def _rrset_row(key: ClassRRsetKey, state: State) -> ClassRRsetRow | None:
     stored = classes.find_class_rrset(state, key)
-    return None if stored is None else rrset_rows(state, [stored])[0]
+    return None if stored is None else _show_rrset(state, stored)
 
 
 @Route("GET", RRSET_PATH, "read", returns=ClassRRsetRow, accepts_zone_scopes=True)

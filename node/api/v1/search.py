@@ -28,6 +28,7 @@ from node.state.endpoints import current_selection, has_address_rows, iter_endpo
 from node.state.state import ServiceState, State, addresses_of, current_ttl, has_publisher
 from node.util.addresses import Network
 from node.util.cancellation import until_cancelled
+from node.util.failures import Failures
 from node.util.text import PATTERN_CHARACTERS_MAX, has_any
 from node.zone.name import (
     Name,
@@ -215,23 +216,25 @@ def _reverse_address(name: Name) -> Network | None:
     return None
 
 
-def search(context: ApiContext, query: SearchQuery) -> Iterator[SearchMatch]:
+def search(context: ApiContext, query: SearchQuery, failures: Failures) -> Iterator[SearchMatch]:
     """Yield matching endpoints, zones and records, each in the order of their names."""
     state = context.state()
     for fqdn in sorted(state.services, key=sort_key):
-        yield from _service_rows(state.services[fqdn], query)
+        with failures.isolate(format_name(fqdn)):
+            yield from _service_rows(state.services[fqdn], query)
     zones = [state.zones[name] for name in sort_names(until_cancelled(state.zones))]
     if query.network is None and query.type is None:
         for zone in zones:
             if query.matches(format_name(zone.name)):
                 yield _row("zone", zone.name, zone.name, "", f"serial {zone.serial}")
     for zone in zones:
-        yield from _record_rows(context, state, zone, query)
+        with failures.isolate(f"records of {format_name(zone.name)}"):
+            yield from _record_rows(context, state, zone, query)
     for class_rrset in sorted(iter_class_rrsets(state), key=lambda stored: sort_key(stored.rrset.name)):
         if query.type in (None, class_rrset.rrset.type):
-            yield from _rrset_rows(
-                state, class_rrset.zone, class_rrset.rrset, query, f"for {class_rrset.class_name}"
-            )
+            remark = f"for {class_rrset.class_name}"
+            with failures.isolate(f"{format_name(class_rrset.rrset.name)} {remark}"):
+                yield from _rrset_rows(state, class_rrset.zone, class_rrset.rrset, query, remark)
 
 
 def _service_rows(stored: ServiceState, query: SearchQuery) -> Iterator[SearchMatch]:
@@ -309,9 +312,10 @@ def _row(
     return SearchMatch(kind, format_name(zone), format_name(name), type_, ttl, data, note)
 
 
-def find_rows(context: ApiContext, text: str, limit: int) -> tuple[list[SearchMatch], bool]:
+def find_rows(context: ApiContext, request: Request, text: str) -> tuple[list[SearchMatch], bool]:
     """Return the first matches, and whether there are more. Raises ``Problem``."""
-    rows = list(islice(search(context, SearchQuery(text)), limit + 1))
+    limit = read_limit(request)
+    rows = list(islice(search(context, SearchQuery(text), request.failures), limit + 1))
     return rows[:limit], len(rows) > limit
 
 
@@ -334,6 +338,6 @@ def find_rows(context: ApiContext, text: str, limit: int) -> tuple[list[SearchMa
 def get_search(context: ApiContext, request: Request) -> Response:
     """Find zones, records and endpoints of services by any part of them."""
     words = request.query.get("q", "").strip()
-    items, is_cut = find_rows(context, words, read_limit(request))
+    items, is_cut = find_rows(context, request, words)
     withdrawn = find_withdrawn_use(context, words)
     return json_response(SearchResult(items, is_cut, withdrawn), context.state().index)

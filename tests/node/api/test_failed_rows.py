@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from node.api.v1.event_rows import NO_TEXT
 from node.cli import times
 from node.monitoring.problem_rows import ProblemSearch, problem_row
 from node.state.model.command import PutService, PutZone
@@ -13,6 +14,7 @@ from node.state.model.command_types import SetMaintenance
 from node.util.cancellation import RequestCancelled
 from node.util.failures import Failures
 from node.zone.name import from_text
+from tests.support.api.classes import map_body
 from tests.support.api.fake_cluster import SETTINGS, WWW, Api, FakeCluster, service
 from tests.support.cli.fixtures import RunCommands, fixture_qdns, fixture_run_commands
 
@@ -183,3 +185,74 @@ def test_command_does_not_act_on_an_incomplete_list(
     fail_once(monkeypatch, "node.api.v1.zones.zone_row")
     (result,) = run_commands("zone check")
     assert "the list /v1/zones is incomplete" in result.err
+
+
+def test_undo_offers_no_older_change_in_place_of_the_last(
+    run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fail_once(monkeypatch, "node.api.v1.audit._entry_row")
+    (result,) = run_commands("undo")
+    assert "Your last change" not in result.out
+    assert LEFT_OUT in result.err
+
+
+def test_page_of_the_audit_log_goes_on_after_a_failed_row(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    complete = api.get("/v1/audit?limit=1").json()
+    fail_once(monkeypatch, "node.api.v1.audit._entry_row")
+    assert api.get("/v1/audit?limit=1").json()["next"] == complete["next"]
+
+
+@pytest.mark.parametrize(("call", "name"), [(1, "ns1"), (2, "ns2")])
+def test_status_has_the_other_nodes(api: Api, monkeypatch: pytest.MonkeyPatch, call: int, name: str) -> None:
+    fail_once(monkeypatch, "node.monitoring.cluster_status._lag", calls=(call,))
+    status = api.get("/v1/status").json()
+    assert [row["name"] for row in status["nodes"] if row["state"] == "unknown"] == [name]
+    assert len(status["nodes"]) == 3
+    assert status["health"] == "critical"
+
+
+@pytest.mark.parametrize("path", ["/", "/nodes", "/v1/nodes", "/v1/upgrade"])
+def test_pages_show_a_node_whose_row_has_failed(api: Api, monkeypatch: pytest.MonkeyPatch, path: str) -> None:
+    fail_once(monkeypatch, "node.monitoring.cluster_status.local_row")
+    assert api.get(path).status_code == 200
+
+
+def test_commands_show_a_node_whose_row_has_failed(
+    run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fail_once(monkeypatch, "node.monitoring.cluster_status.local_row", calls=(1, 2))
+    for result in run_commands("status", "node list"):
+        assert "ns3" in result.out
+
+
+def test_event_whose_text_fails_is_listed_without_it(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    first, *others = api.get("/v1/events").json()["items"]
+    fail_once(monkeypatch, "node.api.v1.event_rows.named_event_text")
+    assert api.get("/v1/events").json()["items"] == [first | {"text": NO_TEXT}, *others]
+
+
+@pytest.mark.parametrize("builder", ["_service_rows", "_record_rows"])
+def test_search_has_the_other_matches(api: Api, monkeypatch: pytest.MonkeyPatch, builder: str) -> None:
+    fail_once(monkeypatch, f"node.api.v1.search.{builder}")
+    response = api.get("/v1/search?q=shop")
+    assert "shop.test" in [row["name"] for row in response.json()["items"]]
+    assert LEFT_OUT in response.headers["Qdns-Warning"]
+
+
+def test_record_list_has_the_other_records_of_classes(
+    api: Api, run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in ("office", "shop"):
+        path = f"/v1/zones/example.org/rrsets/shop2.example.org/TXT/for/{name}"
+        api.put(path, json={"rdatas": [f"for-{name}"]}).raise_for_status()
+    fail_once(monkeypatch, "node.api.v1.classes._show_rrset")
+    (result,) = run_commands("record list example.org")
+    assert "for-shop" in result.out
+    assert LEFT_OUT in result.err
+
+
+def test_list_has_the_other_class_maps(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("first", "second"):
+        api.put(f"/v1/class-maps/{name}", json=map_body()).raise_for_status()
+    fail_once(monkeypatch, "node.api.v1.classes._show_map")
+    assert [row["name"] for row in api.get("/v1/class-maps").json()["items"]] == ["second"]

@@ -55,9 +55,13 @@ class ConfigError(Exception):
     """The configuration has errors. ``diagnostics`` also has the warnings."""
 
     def __init__(self, diagnostics: Iterable[Diagnostic], sources: Mapping[str, str] | None = None) -> None:
-        self.diagnostics = tuple(diagnostics)
         self.sources = dict(sources or {})
         """Texts of the files, by name."""
+        lines_of = _split_sources(self.sources)
+        self.diagnostics = tuple(
+            _name_invisible_character(diagnostic, lines_of.get(diagnostic.file, []))
+            for diagnostic in diagnostics
+        )
         super().__init__(
             "\n".join(f"{place_of(diagnostic)}{diagnostic.message}" for diagnostic in self.diagnostics)
         )
@@ -75,7 +79,7 @@ class ConfigError(Exception):
 def render(diagnostics: Iterable[Diagnostic], sources: Mapping[str, str]) -> str:
     """Return diagnostics as text in the format of rustc, at most ``DIAGNOSTICS_SHOWN_MAX``."""
     listed = list(diagnostics)
-    lines_of = {name: text.split("\n") for name, text in sources.items()}
+    lines_of = _split_sources(sources)
     blocks = [
         _render_one(diagnostic, lines_of.get(diagnostic.file, []))
         for diagnostic in listed[:DIAGNOSTICS_SHOWN_MAX]
@@ -83,6 +87,10 @@ def render(diagnostics: Iterable[Diagnostic], sources: Mapping[str, str]) -> str
     if len(listed) > DIAGNOSTICS_SHOWN_MAX:
         blocks.append(f"and {len(listed) - DIAGNOSTICS_SHOWN_MAX} more")
     return "\n\n".join(blocks)
+
+
+def _split_sources(sources: Mapping[str, str]) -> dict[str, list[str]]:
+    return {name: text.split("\n") for name, text in sources.items()}
 
 
 def to_json(diagnostics: Iterable[Diagnostic]) -> str:
@@ -131,28 +139,29 @@ def _render_one(diagnostic: Diagnostic, lines: list[str]) -> str:
     width = len(str(diagnostic.line)) if diagnostic.line else 1
     block = [head, f"{' ' * width}--> {place_of(diagnostic)[:-2]}"]
     if 1 <= diagnostic.line <= len(lines):
-        line = _masked(lines[diagnostic.line - 1], diagnostic)
-        excerpt, carets = _excerpt(line, diagnostic)
+        excerpt, carets = _excerpt(_masked(lines[diagnostic.line - 1], diagnostic), diagnostic)
         block += [f"{' ' * width} |", f"{diagnostic.line} | {excerpt}", f"{' ' * width} | {carets}"]
-        if note := _describe_invisible_character(line):
-            block.append(f"{' ' * width} = note: {note}")
     if diagnostic.suggestion:
         block.append(f"{' ' * width} = help: {diagnostic.suggestion}")
     return "\n".join(block)
 
 
-def _describe_invisible_character(line: str) -> str:
-    """Name the first character that makes a wrong line look right; empty if there is none.
+def _name_invisible_character(diagnostic: Diagnostic, lines: list[str]) -> Diagnostic:
+    """Add to the message the first character that makes a wrong line look right, if there is one.
 
-    Text that is copied from a web page or a word processor often has no-break or zero-width spaces.
+    Text that is copied from a web page or a word processor often has no-break or zero-width spaces. The message
+    is the only part that the log, the status and editors all show.
     """
-    for column, char in enumerate(line.removesuffix("\r"), 1):
+    line = lines[diagnostic.line - 1] if 1 <= diagnostic.line <= len(lines) else ""
+    if line.replace("\t", "").isprintable():  # masking is slow, and one line may have thousands of errors
+        return diagnostic
+    for column, char in enumerate(_masked(line, diagnostic).removesuffix("\r"), 1):
         if char != "\t" and not char.isprintable():
             name = unicodedata.name(char, "control character").lower()
-            return (
-                f"column {column} has the invisible character U+{ord(char):04X} ({name}); retype or delete it"
-            )
-    return ""
+            note = f"; column {column} has the invisible character U+{ord(char):04X} ({name})"
+            # The diagnostics of one error may be put into another.
+            return replace(diagnostic, message=diagnostic.message.removesuffix(note) + note)
+    return diagnostic
 
 
 def _masked(line: str, diagnostic: Diagnostic) -> str:

@@ -289,3 +289,12 @@ def test_invisible_character_is_named(text: str, note: str) -> None:
     with pytest.raises(ConfigError) as raised:
         loads(text, {}, None)
     assert note in raised.value.render()
+
+
+def test_invisible_character_is_named_once_in_each_form() -> None:
+    with pytest.raises(ConfigError) as raised:
+        loads('[cluster]\nname =\u00a0"x"\n', {}, None)
+    error = ConfigError(raised.value.errors, raised.value.sources)
+    assert str(error).count("U+00A0") == 1
+    assert to_json(error.diagnostics).count("U+00A0") == 1
+    assert error.render().count("U+00A0") == 1

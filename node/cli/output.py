@@ -315,8 +315,11 @@ def _iter_fields(value: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[str, 
         yield from _iter_fields(member, (*path, str(key)))
 
 
-_FORMULA_START = re.compile(r"\A(?=[-=+@\t\r])(?!-([0-9]+(\.[0-9]+)?(e[-+][0-9]+)?)?\Z)")
-"""The start of a cell that a spreadsheet may run. A negative number and the dash that means "none" are harmless."""
+_FORMULA_START = re.compile(r"\A(?=[\t\r]|\s*[-=+@])(?!-([0-9]+(\.[0-9]+)?(e[-+][0-9]+)?)?\Z)")
+"""The start of a cell that a spreadsheet may run. A negative number and the dash that means "none" are harmless.
+
+Blanks do not protect a formula, because an import may trim them.
+"""
 
 
 def _csv_line(values: Iterable[object]) -> str:

@@ -20,7 +20,8 @@ def read_rows(text: str) -> list[list[str]]:
     ("value", "cell"),
     [
         *((text, f"'{text}") for text in ("=1+1", "+1", "-1+1", "-A1", "@SUM(A1)", "\t=1", "\r=1", "-1\n=1")),
-        *((text, text) for text in ("a=1", "a\r=1", "a\n=1", "a\n", "-", "-5")),
+        *((text, f"'{text}") for text in (" =1", "\n=1", "\u00a0@A1")),
+        *((text, text) for text in (" a", "a=1", "a\r=1", "a\n=1", "a\n", "-", "-5")),
         (-5, "-5"),
         (-0.00001, "-1e-05"),
     ],

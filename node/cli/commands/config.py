@@ -43,8 +43,9 @@ def check(session: Session, node: str | None) -> int:
     from node.config.reader import load
 
     wants_json = session.out.format in ("json", "jsonl")
+    path = session.settings.require_one_config("run it once for each file")
     try:
-        loaded = load(session.settings.config, os.environ, node, needs_node=False)
+        loaded = load(path, os.environ, node, needs_node=False)
         diagnostics = _with_certificates(loaded)
     except ConfigError as error:
         if not wants_json:

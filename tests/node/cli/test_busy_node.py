@@ -31,18 +31,20 @@ def fixture_hung_url() -> Iterator[str]:
 
 
 @pytest.mark.parametrize(
-    ("method", "path"),
+    ("method", "path", "is_timeout_given"),
     [
-        ("POST", "/v1/plan"),
-        ("POST", "/v1/apply"),
-        ("POST", "/v1/records/apply"),
-        ("GET", "/v1/audit/7/undo"),
-        ("GET", "/v1/search"),
-        ("DELETE", "/v1/zones/example.org"),
+        ("POST", "/v1/plan", False),
+        ("POST", "/v1/apply", False),
+        ("POST", "/v1/records/apply", False),
+        ("GET", "/v1/audit/7/undo", False),
+        ("GET", "/v1/search", False),
+        ("DELETE", "/v1/zones/example.org", False),
+        ("GET", "/v1/export", False),
+        ("GET", "/v1/zones/example.org/check", True),
     ],
 )
 def test_long_request_outlasts_the_timeout(
-    serve: Serve, monkeypatch: pytest.MonkeyPatch, method: str, path: str
+    serve: Serve, monkeypatch: pytest.MonkeyPatch, method: str, path: str, is_timeout_given: bool
 ) -> None:
     node = serve({})
     has_timeout_passed = threading.Event()
@@ -53,13 +55,37 @@ def test_long_request_outlasts_the_timeout(
         return {"body": {"has_waited": has_timeout_passed.wait(30)}}
 
     monkeypatch.setattr(node, "answer", answer)
-    client = Client((node.url,), token=None, timeout_s=1.5, environ={})
+    client = Client((node.url,), token=None, timeout_s=1.5, environ={}, is_timeout_given=is_timeout_given)
     assert client.request(method, path).value == {"has_waited": True}
 
 
-def test_plan_goes_on_to_the_next_node_if_one_hangs(qdns: Qdns, serve: Serve, hung_url: str) -> None:
+@pytest.mark.parametrize("words", [PLAN, ("undo", "7"), ("zone", "show", "example.org")])
+def test_given_timeout_limits_a_long_request(
+    qdns: Qdns, serve: Serve, monkeypatch: pytest.MonkeyPatch, words: tuple[str, ...]
+) -> None:
+    node = serve({})
+    is_released = threading.Event()
+
+    def answer(_method: str, target: str) -> dict[str, Any]:
+        if target == "/ca.pem":
+            is_released.set()
+        is_released.wait(30)
+        return {"body": {}}
+
+    monkeypatch.setattr(node, "answer", answer)
+    result = qdns(*words, "--api", node.url, "--timeout", "200ms")
+    has_waited_longer = is_released.is_set()
+    is_released.set()
+    assert not has_waited_longer
+    assert "timed out" in result.err
+
+
+def test_plan_goes_on_to_the_next_node_if_one_hangs(
+    qdns: Qdns, serve: Serve, hung_url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.cli.session.TIMEOUT_S", 1.5)
     working = serve({"POST /v1/plan": NO_DIFFERENCES})
-    assert qdns(*PLAN, "--api", f"{hung_url},{working.url}", "--timeout", "1500ms").code == ExitCode.DONE
+    assert qdns(*PLAN, "--api", f"{hung_url},{working.url}").code == ExitCode.DONE
 
 
 @pytest.mark.parametrize("words", [PLAN, ("zone", "list"), ("endpoint", "drain", "*/192.0.2.1")])

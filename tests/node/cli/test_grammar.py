@@ -167,3 +167,15 @@ def test_last_common_option_wins(qdns: Qdns) -> None:
 def test_repeatable_option_may_not_give_a_key_two_values(qdns: Qdns) -> None:
     result = qdns("catalog", "create", "cat.example", "--group", "a.example=x", "--group", "a.example=y")
     assert '"a.example" is given twice' in result.err
+
+
+@pytest.mark.parametrize(
+    "line", ["apply -c a -c b --prune", "-c a apply -c b --prune", "-c a -c b plan", "config check -c a -c b"]
+)
+def test_second_configuration_is_refused_where_it_is_the_input(qdns: Qdns, line: str) -> None:
+    assert "names several files" in qdns(*line.split()).err
+
+
+@pytest.mark.parametrize("line", ["-c a config show -c b", "-c b plan -c b", "plan -c a -c c -f b"])
+def test_last_configuration_wins_elsewhere(qdns: Qdns, line: str) -> None:
+    assert "cannot read b" in qdns(*line.split()).err

@@ -61,7 +61,7 @@ def test_only_its_own_machine_asks_the_private_address(
 ) -> None:
     path = tmp_path / "cluster.toml"
     path.write_text(CONFIG)
-    session = Session(Settings(config=path), {"LOCAL_NODE": local_node})
+    session = Session(Settings(configs=(path,)), {"LOCAL_NODE": local_node})
     assert dns_server(session, behind_nat(private, f"{private}:53")) == f"{expected}:53"
 
 
@@ -69,19 +69,19 @@ def test_only_its_own_machine_asks_the_private_address(
 def test_its_own_machine_asks_a_wildcard_locally(tmp_path: Path, listener: str, expected: str) -> None:
     path = tmp_path / "cluster.toml"
     path.write_text(CONFIG)
-    session = Session(Settings(config=path), {"LOCAL_NODE": "ns1"})
+    session = Session(Settings(configs=(path,)), {"LOCAL_NODE": "ns1"})
     assert dns_server(session, behind_nat(HERE, listener)) == expected
 
 
 def test_replica_cannot_pose_as_the_node_of_this_machine(tmp_path: Path) -> None:
     path = tmp_path / "cluster.toml"
     path.write_text(CONFIG)
-    session = Session(Settings(config=path), {"LOCAL_NODE": "ns1"})
+    session = Session(Settings(configs=(path,)), {"LOCAL_NODE": "ns1"})
     replica = behind_nat("fe80::1%\0", "192.0.2.9:53")
     replica.name = "edge"
     assert dns_server(session, replica) == "192.0.2.9:53"
 
 
 def test_machine_without_a_configuration_asks_the_public_address(tmp_path: Path) -> None:
-    session = Session(Settings(config=tmp_path / "missing.toml"), {})
+    session = Session(Settings(configs=(tmp_path / "missing.toml",)), {})
     assert dns_server(session, behind_nat(HERE, f"{HERE}:53")) == f"{PUBLIC}:53"

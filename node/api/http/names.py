@@ -114,7 +114,8 @@ def read_rdatas(type_: int, texts: Iterable[str], origin: Name | None, where: st
 def read_contact(text: str, zone: Name) -> Name:
     """Read an SOA's mailbox: a name, or an e-mail address (RFC 1035 section 8). Raises ``Problem``."""
     local, at, domain = extract_address(text).rpartition("@")
-    if not at or text == "@":
+    # An escaped @ is part of a name. Clients send such a stored contact back when they change another setting.
+    if not at or text == "@" or local.endswith("\\"):
         return read_host(text, zone)
     try:
         return from_labels([local.encode(), *iter_labels(from_text(domain))])

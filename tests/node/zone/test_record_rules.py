@@ -86,8 +86,18 @@ def test_record_must_leave_room_for_the_longest_signature() -> None:
 def test_all_stored_data_is_read_as_it_is_written() -> None:
     # Otherwise an export would fail, and nobody could name the record in order to delete it.
     for type_, rdata in iter_odd_records(seed=1, count=10):
-        text = rdata_to_text(type_, rdata)
-        assert rdata_to_text(type_, rdata_from_text(type_, text, ZONE)) == text
+        assert rdata_from_text(type_, rdata_to_text(type_, rdata), ZONE) == rdata
+
+
+@pytest.mark.parametrize(
+    ("mnemonic", "text"),
+    [("WKS", r"\# 7 c0000201064000"), ("CSYNC", r"\# 9 0000000100030001c0"), ("NSEC", r"\# 4 000001c0")],
+)
+def test_bitmap_that_its_usual_text_would_change_is_written_in_the_generic_form(
+    mnemonic: str, text: str
+) -> None:
+    type_ = type_from_text(mnemonic)
+    assert rdata_to_text(type_, rdata_from_text(type_, text, ZONE)) == text
 
 
 @pytest.mark.parametrize(

@@ -20,7 +20,9 @@ from node.state.model.class_types import ClientClass
 from node.state.model.command import ChangeZone, DeleteService, DeleteZone, PutZone
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
+from tests.support.api.etcd import set_
 from tests.support.api.fake_cluster import SETTINGS, WWW, ZONE, Api
+from tests.support.api.forms import send
 from tests.support.api.plans import post
 from tests.support.api.powerdns import change, patch
 from tests.support.api.rrsets import rrset
@@ -62,6 +64,9 @@ WRITES = {
         "POST", "/v1/batch", json={"operations": [{"method": "PUT", "path": PATH, "body": {"rdatas": [BAD]}}]}
     ),
     "PowerDNS": lambda api: patch(api, change("REPLACE", "a.example.org.", "NAPTR", BAD)),
+    "dashboard": lambda api: send(
+        api, "/zones/example.org", form_id="record", action="save", name="a", type="NAPTR", data=BAD
+    ),
     "import": lambda api: api.put(f"{ZONE_PATH}/file", content=f"{MANY}z NAPTR {BAD}"),
     "import of zones": lambda api: import_zones(api, f"{MANY}z NAPTR {BAD}"),
     "plan": lambda api: send_file(api, records_key(), "/v1/plan"),
@@ -80,12 +85,26 @@ def test_new_record_is_refused_before_anything_is_written(api: Api, interface: s
     assert api.cluster.state.index == index
 
 
+def test_etcd_refuses_a_new_record(api: Api) -> None:
+    assert REASON in set_(api, "/org/example/a/NAPTR", BAD).text
+
+
+def test_replacement_in_all_zones_refuses_a_new_record(api: Api) -> None:
+    api.put(PATH, json={"rdatas": [GOOD]}).raise_for_status()
+    body = {"type": "NAPTR", "data": GOOD, "new_data": BAD}
+    assert REASON in api.call("POST", "/v1/records/apply", json=body).text
+
+
 def test_import_names_the_line(api: Api) -> None:
     assert "line 2" in api.put(f"{ZONE_PATH}/file", content=f"a TXT x\nb NAPTR {BAD}").json()["detail"]
 
 
 def test_file_that_starts_a_node_only_gets_a_warning() -> None:
     assert REASON in str(load(records_key()).warnings)
+
+
+def test_file_that_starts_a_node_gets_a_warning_about_its_contact() -> None:
+    assert "neither one e-mail address" in str(load("contact = 'Jane Doe'").warnings)
 
 
 def test_unknown_caa_tag_only_warns(api: Api) -> None:
@@ -136,6 +155,12 @@ def test_undo_brings_a_record_back(stored: Api) -> None:
     assert stored.get(PATH).json()["rdatas"] == [BAD]
 
 
+def test_undo_in_the_dashboard_brings_a_record_back(stored: Api) -> None:
+    index = stored.call("DELETE", PATH).headers["Qdns-Undo"]
+    send(stored, f"/undo/{index}")
+    assert stored.get(PATH).json()["rdatas"] == [BAD]
+
+
 def test_restore_brings_a_record_back(stored: Api) -> None:
     stored.cluster.do(DeleteService(WWW))
     saved = extract_zone(BackupReader(io.BytesIO(stored.get("/v1/backup").content)), ZONE)
@@ -169,6 +194,17 @@ def test_contact_that_is_no_address_is_refused(api: Api, interface: str, contact
 def test_stored_contact_stays(api: Api, interface: str) -> None:
     api.cluster.do(PutZone(ZONE, msgspec.structs.replace(SETTINGS, contact=from_text(r"jane\032doe", ZONE))))
     assert set_contact(api, interface, r"Jane\032Doe").is_success
+
+
+@pytest.mark.parametrize(
+    "contact", [r"jane\@example.com.", r"mailto:j\@example.com.", r"j\032<j.example.com>."]
+)
+def test_stored_contact_can_be_sent_as_it_is_shown(api: Api, contact: str) -> None:
+    # qdns zone set and the dashboard do that when another setting changes.
+    api.cluster.do(PutZone(ZONE, msgspec.structs.replace(SETTINGS, contact=from_text(contact))))
+    shown = api.get(ZONE_PATH).json()["contact"]
+    set_contact(api, "API", shown).raise_for_status()
+    assert api.get(ZONE_PATH).json()["contact"] == shown
 
 
 @pytest.mark.parametrize("is_disabled", [False, True])

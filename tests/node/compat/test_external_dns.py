@@ -95,6 +95,14 @@ def test_wrong_records_neither_block_nor_delete_others(api: Api) -> None:
     )
 
 
+def test_record_that_secondaries_reject_blocks_no_others(api: Api) -> None:
+    bad = endpoint("sip.example.org", "NAPTR", '1 1 "u" "" "!a!b" .')
+    change(api, create=adjust(api, bad, endpoint("app.example.org", "A", "192.0.2.1")))
+    assert targets(api, "app.example.org") == ["192.0.2.1"]
+    assert "sip.example.org" not in api.get(RECORDS).text
+    assert "secondaries would reject" in str(notes())
+
+
 def notes() -> list[str]:
     return [fault.text for fault in faults.present() if fault.code == "external_dns_ignored"]
 

@@ -31,7 +31,9 @@ def lose_leader(cluster: FakeCluster, **fields: object) -> None:
     cluster.refusal = NotCommitted("no-leader", "there is no leader")
 
 
-@pytest.mark.parametrize("why", ["It has halted. The disk is full.", "It cannot reach the leader."])
+@pytest.mark.parametrize(
+    "why", ["It has halted. The disk is full.", "It cannot reach the leader. Check the network, also its MTU."]
+)
 def test_pages_status_and_refusals_say_the_same(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, why: str
 ) -> None:
@@ -62,6 +64,13 @@ def test_pages_status_and_refusals_say_the_same(
     failure = _refused(api.put(f"/v1{SERVICE}/endpoints/192.0.2.10/drain").json(), has_token=True)
     assert failure.message == f"not changed: {reason}"
     assert failure.hint == f"use another node: --api {URLS['ns2']} or --api {URLS['ns3']}"
+
+
+def test_removed_node_does_not_blame_the_quorum_after_its_start(api: Api) -> None:
+    lose_leader(api.cluster, ready=False, is_disowned=True)
+    assert (
+        "It was removed from the cluster or replaced" in api.get("/v1/zones/missing.example").json()["detail"]
+    )
 
 
 def test_halted_node_does_not_guess_that_the_cluster_works(api: Api) -> None:

@@ -11,6 +11,8 @@ from typing import Annotated, Any, Literal, NamedTuple, TypeVar, Union, get_args
 
 import msgspec
 
+from node.util.text import format_duration
+
 Path = tuple[str | int, ...]
 Code = Literal["unknown-key", "missing-key", "wrong-type", "invalid-value", "bad-healthcheck"]
 FAULTS_MAX = 5_000
@@ -300,6 +302,13 @@ def _marked(reader: Reader, marks: tuple[Any, ...]) -> Reader:
     return _checking_reader(reader, limits, steps, stored_limits, write)
 
 
+def _write_limit(limit: Any, path: Path) -> str:
+    """Write a limit. One on a key in seconds gets its unit, as options and forms take such a value as ``30d``."""
+    if path and str(path[-1]).endswith("_s") and isinstance(limit, int | float) and limit >= 60:
+        return f"{limit} seconds ({format_duration(limit, units=4, in_words=True)})"
+    return str(limit)
+
+
 def _checking_reader(
     reader: Reader,
     limits: list[_MetaLimit],
@@ -322,7 +331,7 @@ def _checking_reader(
         for is_within, limit, words, shows_length in limits:
             if not is_within(value, limit):
                 length = f", not {len(value)}" if shows_length else ""
-                faults.append(DocumentError(path, f"must {words} {limit}{length}"))
+                faults.append(DocumentError(path, f"must {words} {_write_limit(limit, path)}{length}"))
                 return INVALID
 
         try:

@@ -12,7 +12,11 @@ from tests.support.cli.results import RunCommands
         ("endpoint drain www.example.org/192.0.2.10 --for 0s", "--for", "must be greater than 0"),
         ("service maintenance www.example.org on --for 0s --dry-run", "--for", "must be greater than 0"),
         ("token create ci --scope read --for 9999d", "--for", "must be at most"),
-        ("record set a.example.org A 192.0.2.1 --lease 9999d", "--lease", "must be at most"),
+        (
+            "record set a.example.org A 192.0.2.1 --lease 9999d",
+            "--lease",
+            "must be at most 31622400 seconds (366 days)",
+        ),
         ("zone set example.org --ns 192.0.2.1", "--ns", "192.0.2.1 is not a host name"),
     ],
 )

@@ -274,6 +274,17 @@ def test_planned_maintenance(api: Api) -> None:
     assert "Maintenance planned from 2023-12-01 22:00 UTC" in api.get(SERVICE).text
 
 
+def test_status_gives_the_start_of_a_maintenance_in_whole_seconds(api: Api) -> None:
+    send(api, SERVICE, action="maintenance", from_at="2023-12-01T22:00")
+    assert "will be in maintenance from 2023-12-01T22:00:00Z" in api.get("/v1/status").text
+
+
+def test_too_long_duration_is_explained_at_its_field(api: Api) -> None:
+    page = send(api, SERVICE, action="maintenance", **{"for": "2000d"}).text
+    assert "must be at most 31622400 seconds (366 days)" in page
+    assert "/for_s" not in page
+
+
 def test_operator_sees_no_secret_of_the_check_and_cannot_edit(api: Api) -> None:
     check = {"url": "http://{}/s3cret", "expect_body": "s3cret"}
     api.put(f"/v1{SERVICE}", json={"endpoints": ["192.0.2.10"], "healthcheck": check}).raise_for_status()

@@ -35,6 +35,8 @@ class Election:
         self.is_degraded = False
         """Whether so many voters are missing that the leader needs all the rest. The leader tells its followers."""
         self.leader_contact_s = -inf
+        self.last_leader: tuple[Node, int] | None = None
+        """The sender and term of the last ``append_entries``, unless that node is known to have stepped down."""
         self.stands_aside = False
         """This node votes, but starts no election: its state differs from the majority's."""
         self._engine = engine
@@ -213,6 +215,9 @@ class Election:
         itself, which happens often if a round trip takes long.
         """
         engine = self._engine
+        if (node, engine.term) == self.last_leader:
+            # It leads no more, so its long messages, such as those of a repair, must not hold up the election.
+            self.last_leader = None
         # The candidate's log must be at least as new as this one: a later last term, or the same term and no fewer
         # entries. So the winner has all committed entries (Raft §5.4.1).
         granted = (

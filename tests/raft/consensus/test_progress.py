@@ -98,6 +98,21 @@ def test_long_message_makes_no_other_node_the_leader(clock: Clock, sender: str, 
     assert harness.core.engine.leader is None
 
 
+@pytest.mark.parametrize(
+    ("candidate", "is_granted"), [("n2", True), ("n3", False)], ids=["former leader", "other"]
+)
+def test_long_messages_of_a_former_leader_block_no_election(
+    clock: Clock, candidate: str, is_granted: bool
+) -> None:
+    """A leader that has stepped down goes on sending its snapshot to a node that repairs its state."""
+    harness = lagging_follower(clock)
+    for size in (100, 200):
+        harness.tick(1.5)
+        harness.receive("n2", type="part_received", size=size)
+        sent = harness.receive(candidate, type="pre_vote", term=2, last_log_index=9, last_log_term=1)
+    assert [message["granted"] for _, message in sent if message["type"] == "pre_vote_reply"] == [is_granted]
+
+
 def test_time_between_two_connections_counts(clock: Clock) -> None:
     harness = lagging_follower(clock)
     harness.tick(5.0)

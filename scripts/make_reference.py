@@ -104,7 +104,7 @@ token = "file:/etc/quorumdns/api-token"
 
 ## Values
 
-- Write a duration with its unit: `"250ms"`, `"5s"`, `"2m"`, `"1h"` or `"7d"`.
+- Write a duration with its unit: `"250ms"`, `"5s"`, `"2m"`, `"1h30m"`, `"7d"` or `"1w"`.
 - Where a table asks for a *reference* to a secret, \
 write where the secret is stored instead of the secret itself: `"file:/path"` for a
   file with mode 0600, `"env:NAME"` for an environment variable, or `"credential:NAME"` for a systemd credential.

@@ -26,7 +26,6 @@ _DAMAGE = [
     "docs/guides/troubleshoot-cluster.md:What can go wrong",
     "raft/errors.py:recovery_advice",
     "raft/errors.py:__init__",
-    "raft/storage/compaction.py:_check_joins",
     "raft/storage/compaction.py:_unusable",
     "raft/storage/journal_records.py:read_header",
     "raft/storage/journal_records.py:replay",
@@ -201,6 +200,7 @@ ADVICE = {
         ],
         [
             *_DAMAGE,
+            "raft/storage/force_new_cluster.py:_GAP_ADVICE",
             "docs/guides/restore-cluster.md:2. Stop all nodes and set their data aside",
             "docs/guides/restore-cluster.md:3. Start one node from the backup",
             "docs/guides/test-restore.md:2. Restore the backup",

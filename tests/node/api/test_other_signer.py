@@ -44,7 +44,7 @@ def alarm(internet: Internet) -> str:
 
 def advice_of_doctor(api: Api, zone: str = "first.com") -> str:
     session = Mock()
-    session.client.read_items.return_value = msgspec.convert(
+    session.client.read_shown_items.return_value = msgspec.convert(
         api.get("/v1/zones").json()["items"], list[ListedZone]
     )
     (result,) = (row for row in doctor._check_delegations(session) if row.subject == f"delegation of {zone}")

@@ -17,6 +17,8 @@ from node.util.field_types import parse_duration_ms, parse_percent
         ("1h", 3_600_000),
         ("7d", 604_800_000),
         ("0s", 0),
+        ("5S", 5_000),
+        ("1s2ms", 1_002),
     ],
 )
 def test_durations(text, expected):
@@ -24,7 +26,7 @@ def test_durations(text, expected):
 
 
 @pytest.mark.parametrize(
-    "text", ["", "5", "s", "5 sec", "-5s", "1e3s", "0.0001s", "5S", "\u0665s", "999d", "1s2ms", "9" * 30 + "s"]
+    "text", ["", "5", "s", "5 sec", "-5s", "1e3s", "0.0001s", "\u0665s", "999d", "1h30", "9" * 30 + "s"]
 )
 def test_invalid_durations(text):
     with pytest.raises(ValueError, match=r"duration|year"):

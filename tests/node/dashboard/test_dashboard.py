@@ -322,4 +322,4 @@ def test_long_reason_is_cut_with_a_warning_after_a_question(api: Api) -> None:
     question = send(api, SERVICE, **drain, reason="x" * 201)
     (repeated,) = re.findall(r'name="reason"[^>]*>\n([^<]*)<', question.text)
     reply = send(api, SERVICE, **drain, reason=repeated, allow_empty="on")
-    assert "The reason was cut to 200 characters." in api.get(reply.headers["Location"]).text
+    assert "the reason was cut to 200 characters" in api.get(reply.headers["Location"]).text

@@ -75,10 +75,10 @@ CONTENTS = {
         "1 . alpn=h2,h3",
         "2 svc.example.net. mandatory=alpn alpn=h2 no-default-alpn port=8443",
         '3 . ipv4hint=192.0.2.1,192.0.2.2 ech="AAT+DQAA" ipv6hint=2001:db8::1',
-        '4 . key7="/q" key99="b"',
+        '4 . key7="/q{?dns}" key99="b"',
     ],
     "SVCB": ["0 svc.example.net."],
-    "NAPTR": [r'1 1 "u" "E2U+sip" "!^.*$!\\1!" .', '2 1 "" "" "" next.example.net.'],
+    "NAPTR": [r'1 1 "u" "E2U+sip" "!^(.*)$!\\1!" .', '2 1 "" "" "" next.example.net.'],
     "LOC": [
         "51 30 12.748 N 0 7 39.611 W 0.00m 1.00m 10000.00m 10.00m",
         "1 2 3.000 S 4 5 6.000 E 10.00m 20.00m 30.00m 40.00m",

@@ -79,6 +79,18 @@ def _systemd_socket(path: Path) -> Iterator[socket.socket]:
         yield systemd
 
 
+def _answers_from_table(incident: Incident, node: int, label: str) -> bool:
+    """Return whether the UDP workers answer a query without the main process."""
+
+    def count_forwarded() -> list[str]:
+        metrics = incident.nodes.api("GET", node, "/metrics").text
+        return [line for line in metrics.splitlines() if line.startswith("qdns_dns_worker_forwarded_total")]
+
+    before = count_forwarded()
+    assert before
+    return bool(incident.answer(node, label)) and count_forwarded() == before
+
+
 @scenario("the main loop hangs, while replication goes on")
 def main_loop_hangs(incident: Incident) -> None:
     """The watchdog of systemd and a liveness probe notice it, too."""
@@ -90,6 +102,8 @@ def main_loop_hangs(incident: Incident) -> None:
         nodes.wait_ready(3)
         incident.write("before-hang")
         wait_for(lambda: _has_watchdog_message(systemd), "it serves the watchdog")
+        # Just after a start, the workers have no table, and would wait for the main loop instead of giving old answers.
+        wait_for(lambda: _answers_from_table(incident, 3, "during-hang"), "its workers have a table")
 
         nodes.signal(3, signal.SIGUSR2)
         wait_for(lambda: "the main loop hangs now" in nodes.log(3), "it hangs")

@@ -148,7 +148,7 @@ def test_secondary_gets_all_zones_after_outage() -> None:
     many = zones({f"z{number}.": "@ TXT x\n" for number in range(40)})
 
     async def test(notifier: NotifySender, secondary: Secondary) -> None:
-        notifier.became_leader()
+        notifier.notify_all_zones()
         await until(lambda: len({message.question[0].name for message in secondary.received}) >= 20)
         ((target, away),) = notifier._secondaries.items()
         secondary.unanswered = len(secondary.received)
@@ -191,7 +191,7 @@ def test_retries_for_a_silent_secondary_end() -> None:
 def test_unacknowledged_zone_does_not_delay_others() -> None:
     async def test(notifier: NotifySender, secondary: Secondary) -> None:
         secondary.ignored = "other."
-        notifier.became_leader()
+        notifier.notify_all_zones()
         await until(lambda: secondary.names().count("other.") >= 3)
         for count in range(2, 5):
             notifier.zones_changed([EXAMPLE])
@@ -244,12 +244,12 @@ def test_new_leader_notifies_all_zones() -> None:
     """The old leader may have died before it sent them. Followers send nothing."""
 
     async def as_follower(notifier: NotifySender, secondary: Secondary) -> None:
-        notifier.became_leader()
+        notifier.notify_all_zones()
         await asyncio.sleep(0)
         assert notifier._secondaries == {}
 
     async def as_leader(notifier: NotifySender, secondary: Secondary) -> None:
-        notifier.became_leader()
+        notifier.notify_all_zones()
         await until(lambda: len(secondary.received) >= len(ZONES))
         await until(is_done(notifier, *ZONES))
         assert set(secondary.names()) == {"example.", "other."}
@@ -260,7 +260,7 @@ def test_new_leader_notifies_all_zones() -> None:
 
 def test_new_leader_spreads_its_messages() -> None:
     async def test(notifier: NotifySender, secondary: Secondary) -> None:
-        notifier.became_leader()
+        notifier.notify_all_zones()
         await until(lambda: any(each.reminders for each in notifier._secondaries.values()))
         assert len(secondary.received) == 1
 
@@ -303,7 +303,7 @@ def test_unreachable_secondary_does_not_delay_others() -> None:
         also = tuple(f"127.0.0.1:{each.get_extra_info('sockname')[1]}" for each in transports)
         settings = NotifySettings(also, own_addresses=NODES, answer_s=60, batch_max=8)
         notifier = NotifySender(settings, lambda: State(zones=Map(many)), lambda: True, EgressPolicy())
-        notifier.became_leader()
+        notifier.notify_all_zones()
         async with asyncio.timeout(30):
             await until(lambda: len(reachable.received) == 40)
         assert len(unanswered.received) <= 8
@@ -346,4 +346,22 @@ def test_monitor_tells_an_unsigned_response_from_silence(monkeypatch: pytest.Mon
         assert "without a valid TSIG signature" in lag.warning
 
     monkeypatch.setattr("node.dns.server.secondary_monitor.ANSWER_S", 0.02)
+    run_notifier(test)
+
+
+def test_new_secondary_gets_all_zones() -> None:
+    async def test(notifier: NotifySender, secondary: Secondary) -> None:
+        with_secondary = notifier.settings
+        notifier.settings = dataclasses.replace(with_secondary, also=())
+        notifier.reload(with_secondary)
+        await until(lambda: len({message.question[0].name for message in secondary.received}) == len(ZONES))
+
+    run_notifier(test)
+
+
+def test_reload_with_the_same_secondaries_announces_nothing() -> None:
+    async def test(notifier: NotifySender, _secondary: Secondary) -> None:
+        notifier.reload(dataclasses.replace(notifier.settings, answer_s=1.0))
+        assert notifier._notifying_all is None
+
     run_notifier(test)

@@ -25,7 +25,7 @@ import structlog
 from node.cluster.cluster import Cluster
 from node.cluster.lease_followers import FollowerLimits, find_follower_limits
 from node.state.model.command import ExpireLeases, LeasePeriod
-from node.state.state import Changed, State, find_publisher, has_publisher, lacks_addresses, record_values
+from node.state.state import Changed, State, find_publisher, has_publisher_in, lacks_addresses, record_values
 from node.util.tasks import is_pending
 from node.util.timers import next_period
 from node.zone.dnssec.signer import Signer
@@ -299,7 +299,7 @@ class LeaseAwareZones:
         for name in self._leases[key].names:
             node = zone.node(name)
             if node is not None:
-                managed = (A, AAAA, CNAME) if has_publisher(state, name) else ()
+                managed = (A, AAAA, CNAME) if has_publisher_in(state, key.zone, name) else ()
                 rrsets += [
                     rrset
                     for rrset in node.plain

@@ -56,6 +56,7 @@ def without_record(rrset: RRset | None, rdata: bytes) -> RRset | None:
         return None
     charge_comparison(rrset.type, rrset.rdatas)
     remaining = tuple(record for record in rrset.rdatas if lowercase_names(rrset.type, record) != rdata)
+    disabled = tuple(record for record in rrset.disabled_rdatas if lowercase_names(rrset.type, record) != rdata)
     if not remaining:
-        return with_records(rrset, (), rrset.disabled_rdatas) if rrset.disabled_rdatas else None
-    return with_comments_of(msgspec.structs.replace(rrset, rdatas=remaining), rrset)
+        return with_records(rrset, (), disabled) if disabled else None
+    return with_comments_of(msgspec.structs.replace(rrset, rdatas=remaining, disabled_rdatas=disabled), rrset)

@@ -133,7 +133,7 @@ def test_if_serial(api: Api) -> None:
         (7, False, 51, ["the zone gets the serial 51 instead of 7"]),
         (50, False, 51, ["the zone gets the serial 51 instead of 50"]),
         (51, False, 51, []),
-        (7, True, 7, ["the serial 7 is not newer than that of a deleted zone of this name"]),
+        (7, True, 7, ["the serial 7 may not be newer than that of a former zone of this name"]),
         (51, True, 51, []),
     ],
 )
@@ -145,7 +145,7 @@ def test_import_after_a_deletion_warns_of_an_old_serial(
     api.cluster.do(DeleteZone(from_text("example.net")))
     signature = "@ RRSIG SOA 13 2 300 20300101000000 20200101000000 1 @ AAAA\n" if is_signed else ""
     report = put(api, TEXT.replace(" 1 3600", f" {given} 3600") + signature, path=path).json()
-    about_serial = [finding for finding in report["findings"] if "deleted zone" in finding]
+    about_serial = [finding for finding in report["findings"] if "former zone" in finding]
     assert report["serial"] == serial
     assert [finding.removeprefix("warning: ").partition(",")[0] for finding in about_serial] == warnings
 
@@ -249,3 +249,10 @@ def test_one_import_per_token(cluster: FakeCluster, text: str, hold_s: float | N
         return await put
 
     assert api.run(second).status_code == status
+
+
+def test_line_appended_to_an_export_gets_the_default_ttl(api: Api) -> None:
+    """The last record of the export is the service's, with a few seconds."""
+    put(api, api.get(FILE).text + "new A 192.0.2.9\n").raise_for_status()
+    added = api.get("/v1/zones/example.org/rrsets/new.example.org/A").json()
+    assert added["ttl"] == SETTINGS.default_ttl

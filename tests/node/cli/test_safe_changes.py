@@ -268,7 +268,7 @@ def test_output_names_only_what_happened_to_records(run_commands: RunCommands) -
         "record set app.example.org A 192.0.2.2",
     )
     assert "A record saved" in commented.out
-    assert "no longer expires" in commented.err
+    assert "no longer expires" not in commented.err
     assert "no longer expires" not in replaced.err
     assert "A record set" in replaced.out
     assert "was:" not in replaced.out

@@ -347,3 +347,13 @@ def test_form_keeps_the_input_if_the_log_refuses_it(api: Api) -> None:
     page = post(api, name="www", type="CNAME", cname="typed.example.net", ttl="60")
     assert page.status_code == 409
     assert 'value="typed.example.net"' in page.text
+
+
+def test_disabling_one_of_two_records_keeps_its_lease(api: Api) -> None:
+    put(api, "a", "A", "192.0.2.1")
+    api.call(
+        "PATCH", "/v1/zones/example.org/rrsets/a.example.org/A", json={"add": ["192.0.2.2"], "lease_s": 600}
+    )
+    post(api, record=keys(api, "192.0.2.2")[0], name="a", type="A", ipv4="192.0.2.2", disabled="on")
+    assert stored(api, "a")["disabled_rdatas"] == ["192.0.2.2"]
+    assert len(api.cluster.state.leases) == 1

@@ -521,3 +521,13 @@ def test_restored_lease_without_records_expires(cluster: MemoryCluster, key: Lea
     cluster = restored_with_lease(cluster, key)
     accept(cluster, expiry_of(cluster, key))
     assert not cluster.state.leases
+
+
+@pytest.mark.parametrize(("format_", "stays"), [(4, True), (5, False)])
+def test_directory_does_not_spare_an_address_for_the_service_of_a_subzone(cluster, format_, stays) -> None:
+    app = rrset("app.host", "A", "192.0.2.7")
+    cluster.state = replace(cluster.state, format=format_)
+    accept(cluster, put_with_lease(30, app, key=DIRECTORY), PutZone(HOST, SETTINGS))
+    accept(cluster, PutService(replace(service("192.0.2.9", fqdn=app.name), zone=HOST)))
+    accept(cluster, expiry_of(cluster, DIRECTORY))
+    assert bool(cluster.addresses(A, app.name)) == stays

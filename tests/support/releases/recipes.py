@@ -12,7 +12,7 @@ from tests.support.source_tree import edit
 
 NEXT_FORMAT = FORMAT + 1
 _PAGE = ROOT / "docs/development/recipes.md"
-_SINCE = r"since=5,?"
+_SINCE = r"since=6,?"
 
 
 def _section(heading: str) -> str:

@@ -17,6 +17,7 @@ from typing import NoReturn
 
 import click
 
+from node.api_types.probes import ServiceTestRow
 from node.api_types.services import ServiceRow
 from node.cli.api_address import segment
 from node.cli.errors import (
@@ -28,7 +29,7 @@ from node.cli.errors import (
     os_reason,
     usage,
 )
-from node.cli.first_results import show_first_results
+from node.cli.first_results import confirm_new_check, show_first_results
 from node.cli.main import Command
 from node.cli.options import allow_empty_option, complete_services
 from node.cli.output import Json, report
@@ -181,7 +182,7 @@ def edit(session: Session, fqdn: str) -> None:
     """Edit a service in your editor.
 
     Opens VISUAL or EDITOR. The service is saved when you close the editor, unless it changed in the meantime.
-    Invalid text is opened again with the errors.
+    Invalid text is opened again with the errors. A new check is tested first, as by qdns service set.
     """
     is_terminal = sys.stdin.isatty()
     editor = find_editor(session.environ, is_terminal=is_terminal)
@@ -201,7 +202,7 @@ def edit(session: Session, fqdn: str) -> None:
         reply = {"index": row.index, "serial": None, "changed": False}
     report(session.out, "changed", f"service {row.fqdn}", reply)
     if edited.has_new_check:
-        show_first_results(session, row.fqdn, must_pass=True)
+        show_first_results(session, row.fqdn, edited.test, must_pass=True)
 
 
 @dataclass
@@ -212,6 +213,7 @@ class _ServiceEdit:
     path: str
     row: ServiceRow
     has_new_check: bool = False
+    test: ServiceTestRow | None = None
 
     @property
     def before(self) -> Json:
@@ -228,8 +230,10 @@ class _ServiceEdit:
         return [*(f"ERROR {error}" for error in errors), "", *about]
 
     def write(self, value: Json) -> Json:
+        has_new_check = value.get("healthcheck") != self.before["healthcheck"]
+        self.test = confirm_new_check(self.session, self.row, value) if has_new_check else None
         reply = self.session.client.write("PUT", self.path, value, unchanged_since=self.row.index)
-        self.has_new_check = value.get("healthcheck") != self.before["healthcheck"]
+        self.has_new_check = has_new_check
         return reply
 
 

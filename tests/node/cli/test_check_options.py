@@ -29,7 +29,7 @@ def _strict_check(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None
     cluster.do(PutService(replace(SEED.services[0], check=check)))
 
 
-@pytest.mark.parametrize("option", ["", "--dry-run", "--json"])
+@pytest.mark.parametrize("option", ["--yes", "--dry-run", "--json --accept-loss"])
 def test_new_url_warns_of_dropped_options(run_commands: RunCommands, cluster: FakeCluster, option: str) -> None:
     (result,) = run_commands(f"{SET} --check https://{{}}/signin --expect-status 204 {option}")
     dropped = "drops --host, --expect-body, --no-verify, --body-file, --header Cookie;"
@@ -38,10 +38,26 @@ def test_new_url_warns_of_dropped_options(run_commands: RunCommands, cluster: Fa
     assert bool(cluster.state.services[WWW].service.check.host) == (option == "--dry-run")
 
 
+@pytest.mark.parametrize("url", ["https://{}/signin", "http://{}/"])
+def test_check_of_the_same_type_does_not_drop_options_unasked(run_commands, cluster, url) -> None:
+    (result,) = run_commands(f"{SET} --check {url}")
+    assert result.code == 2
+    assert "drops --host" in result.err
+    assert cluster.state.services[WWW].service.check.path == "/login"
+
+
+def test_repair_in_an_outage_drops_options(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    for endpoint in SEED.services[0].endpoints:
+        cluster.vote(endpoint.address, False)
+    (result,) = run_commands(f"{SET} --check http://{{}}/")
+    assert result.code == 0
+    assert "drops --host" in result.err
+
+
 def test_no_warning_if_nothing_is_dropped(run_commands: RunCommands, cluster: FakeCluster) -> None:
     kept, _, repeated = run_commands(
         f"{SET} --expect-status 204",
-        f"{SET} --check http://{{}}/a?b --host a.test",
+        f"{SET} --check http://{{}}/a?b --host a.test --yes",
         f"{SET} --check http://{{}}/c --host b.test",
     )
     assert "drops" not in kept.err + repeated.err

@@ -301,12 +301,37 @@ def test_api_accepts_definition() -> None:
         assert read(Service, row["definition"] | {"fqdn": row["fqdn"]}, DocumentErrors()) == service
 
 
-def test_only_a_changed_check_is_tested(qdns: Qdns, serve: Serve, editor: Editor) -> None:
+def serve_failing_check(serve: Serve, editor: Editor) -> FakeNode:
     probes = [{"address": "192.0.2.10", "result": "down", "latency_ms": 1, "evidence": "HTTP 404"}]
     test = {"service": "www.example.com", "nodes": [{"name": "ns1", "probes": probes}]}
-    serve_service(serve, **{f"POST {PATH}/test": test})
     editor.steps("text = text.replace('{}:', '{}:1')")
+    return serve_service(serve, **{f"POST {PATH}/test": test})
+
+
+@pytest.mark.parametrize("words", [WORDS, ("service", "set", "www.example.com", "--expect-status", "200")])
+def test_check_that_fails_everywhere_is_not_saved(qdns: Qdns, serve: Serve, editor: Editor, words) -> None:
+    node = serve_failing_check(serve, editor)
+    result = qdns(*words)
+    assert result.code == 2
+    assert "the new check fails on all endpoints of www.example.com (192.0.2.10: HTTP 404)" in result.err
+    assert [sent.method for sent in node.writes] == ["POST"]
+
+
+def test_confirmed_check_is_saved_without_a_second_test(qdns, serve, editor, monkeypatch) -> None:
+    node = serve_failing_check(serve, editor)
+    on_a_terminal(monkeypatch)
+    monkeypatch.setattr("click.confirm", lambda *_, **__: True)
+    assert qdns(*WORDS).code == 10
+    assert [sent.method for sent in node.writes] == ["POST", "PUT"]
+
+
+def test_only_a_changed_check_is_tested(qdns: Qdns, serve: Serve, editor: Editor) -> None:
+    serve_failing_check(serve, editor)
     change = ("service", "set", "www.example.com")
-    results = [qdns(*WORDS), qdns(*change, "--expect-status", "200"), qdns(*change, "--ttl", "9")]
+    results = [
+        qdns(*WORDS, "--yes"),
+        qdns(*change, "--expect-status", "200", "--accept-loss"),
+        qdns(*change, "--ttl", "9"),
+    ]
     assert [result.code for result in results] == [10, 10, 0]
     assert ["down: HTTP 404 (ns1)" in result.out for result in results] == [True, True, False]

@@ -110,7 +110,8 @@ def with_followers(view: ZoneView) -> State:
     """Return a view in which services and ALIAS records follow changes. It is for trials, and must not be shown."""
     services = Map({fqdn: view.source.services[fqdn] for fqdn in view.services})
     aliases = Map({fqdn: view.source.aliases[fqdn] for fqdn in view.aliases})
-    return with_watchers(replace(view, services=services, aliases=aliases))
+    servers = {"server_users": view.source.server_users, "servers_below": view.source.servers_below}
+    return with_watchers(replace(view, services=services, aliases=aliases, **servers))
 
 
 def _select_publishers(table: "Map[Name, AnyPublisher]", zones: frozenset[Name]) -> "Map[Name, AnyPublisher]":

@@ -88,3 +88,8 @@ def live_object_response(value: object, index: int, now: int) -> Response:
     change after ``now``.
     """
     return json_response(value, now, headers={"ETag": etag(index)})
+
+
+def accepts_loss_in_log(state: State, request: Request) -> bool:
+    """Return ``accept_loss`` for the command of a deletion. An older format would refuse an entry with this field."""
+    return request.accepts_loss and state.format >= 5

@@ -70,8 +70,8 @@ def test_kept_addresses_do_not_count_as_records_of_the_file(api: Api) -> None:
     assert put_file(api, OURS).json()["records"] == 4
 
 
-def test_dname_that_hides_a_kept_address_gets_a_warning(api: Api) -> None:
-    assert "ns1.first.com. is hidden by the DNAME" in import_warnings(api, f"{OURS}@ DNAME other.com.")
+def test_dname_cannot_hide_a_kept_address(api: Api) -> None:
+    assert "the address of ns1.first.com" in put_file(api, f"{OURS}@ DNAME other.com.").json()["detail"]
 
 
 def test_name_server_keeps_its_alias(api: Api) -> None:
@@ -125,14 +125,61 @@ def test_address_from_an_edited_export_takes_effect_and_is_protected(api: Api) -
     assert put_file(api, f"{OURS}ns1 A {NEW}").status_code == 200
 
 
-def test_name_servers_can_be_renamed(api: Api) -> None:
-    put_file(api, f"@ NS dns\ndns A {ONE}").raise_for_status()
+def test_name_servers_can_be_renamed_if_a_former_one_keeps_its_address(api: Api) -> None:
+    assert put_file(api, f"@ NS dns\ndns A {ONE}").status_code == 409
+    put_file(api, f"@ NS dns\ndns A {ONE}\nns1 A {ONE}").raise_for_status()
     assert servers(api) == ["dns.first.com"]
 
 
-def test_domain_can_leave_if_the_addresses_stay(api: Api) -> None:
-    put_file(api, f"{THEIRS}ns1 A {ONE}").raise_for_status()
-    assert servers(api) == ["ns.provider.com"]
+def test_domain_leaves_only_when_its_name_servers_were_changed(api: Api) -> None:
+    assert put_file(api, f"{THEIRS}ns1 A {ONE}").status_code == 409
+    api.put("/v1/zones/first.com", json={"nameservers": ["ns.provider.com"]}).raise_for_status()
+    assert put_file(api, f"{THEIRS}ns1 A {ONE}").status_code == 200
+
+
+def test_zone_with_the_default_name_servers_does_not_return_to_its_provider(api: Api) -> None:
+    api.put("/v1/zones/second.com", json={}).raise_for_status()
+    assert "--ns ns1.first.com --ns ns2.first.com" in put_file(api, THEIRS, "second.com").json()["detail"]
+
+
+@pytest.mark.parametrize("records", [f"@ NS ns\nns A {ONE}", "@ NS ns.own.com.", "@ NS new.first.com."])
+def test_zone_can_get_other_name_servers_of_ours(api: Api, records: str) -> None:
+    put_file(api, f"@ NS ns\nns A {TWO}", "own.com").raise_for_status()
+    api.put("/v1/zones/second.com", json={}).raise_for_status()
+    assert put_file(api, records, "second.com").status_code == 200
+
+
+def test_default_name_server_keeps_an_address_that_no_node_has(api: Api) -> None:
+    api.put("/v1/zones/first.com/rrsets/ns1.first.com/A", json={"rdatas": [NEW], "comment": "anycast"})
+    assert "point ns1.first.com away" in put_file(api, f"{OURS}ns1 A {OTHER}").text
+    assert put_file(api, f"{OURS}ns1 A {NEW}\nns1 A {OTHER}").status_code == 200
+
+
+def test_name_server_can_get_the_address_of_another_node(api: Api) -> None:
+    assert put_file(api, f"{OURS}ns1 A {TWO}").status_code == 200
+
+
+def test_name_server_must_keep_the_address_of_the_node_among_its_addresses(api: Api) -> None:
+    put_file(api, f"{OURS}ns1 A {ONE}\nns1 A {OTHER}").raise_for_status()
+    assert put_file(api, f"{OURS}ns1 A {OTHER}").status_code == 409
+
+
+def test_outside_secondary_can_be_renumbered(api: Api) -> None:
+    put_file(api, f"@ NS a\n@ NS b\na A {ONE}\nb A {OTHER}", "own.com").raise_for_status()
+    assert put_file(api, f"@ NS a\n@ NS b\na A {ONE}\nb A {NEW}", "own.com").status_code == 200
+
+
+def test_zone_of_another_signer_follows_its_files(api: Api) -> None:
+    signature = SIGNATURE.replace("first.com", "own.com")
+    put_file(api, f"@ NS ns\nns A {ONE}\n{signature}", "own.com").raise_for_status()
+    signed = f"{HEAD.replace('100', '101')}{THEIRS}ns A {OTHER}\n{signature}"
+    assert api.put("/v1/zones/own.com/file", content=signed.encode()).status_code == 200
+
+
+@pytest.mark.parametrize("records", [THEIRS, f"@ NS dns\ndns A {OTHER}", OURS + SIGNATURE, THEIRS + SIGNATURE])
+def test_addresses_are_protected_before_the_upgrade_is_finished(api: Api, records: str) -> None:
+    api.cluster.state = replace(api.cluster.state, format=4)
+    assert put_file(api, records).status_code == 409
 
 
 def test_other_name_with_the_address_of_a_node_is_no_name_server(api: Api) -> None:
@@ -141,7 +188,7 @@ def test_other_name_with_the_address_of_a_node_is_no_name_server(api: Api) -> No
 
 def test_disabled_address_of_a_node_does_not_count(api: Api) -> None:
     path = "/v1/zones/own.com/rrsets/ns1.own.com/A"
-    put_file(api, f"@ NS ns1\nns1 A {ONE}", "own.com").raise_for_status()
+    put_file(api, f"@ NS ns1\nns1 A {NEW}", "own.com").raise_for_status()
     api.put(path, json={"rdatas": [ONE], "disabled": True}).raise_for_status()
     assert put_file(api, f"@ NS ns1\nns1 A {OTHER}", "own.com").status_code == 200
 
@@ -157,9 +204,14 @@ def test_signed_file_must_have_the_addresses(api: Api) -> None:
     assert addresses(api, "ns1") == [ONE]
 
 
-def test_signed_file_stays_exact(api: Api) -> None:
-    assert "import the zone's keys" in import_warnings(api, THEIRS + SIGNATURE)
-    assert addresses(api, "ns1") == []
+def test_signed_file_cannot_replace_the_name_servers(api: Api) -> None:
+    assert "move it with its keys" in put_file(api, THEIRS + SIGNATURE).json()["detail"]
+    assert addresses(api, "ns1") == [ONE]
+
+
+def test_signed_file_of_a_new_zone_stays_exact(api: Api) -> None:
+    signature = SIGNATURE.replace("first.com", "second.com")
+    assert "import the zone's keys" in import_warnings(api, THEIRS + signature, "second.com")
 
 
 def test_unknown_name_servers_get_a_warning(api: Api) -> None:

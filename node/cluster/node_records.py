@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from node.cluster.cluster import Cluster
 from node.state.apply.settings import FIRST_ZONE
-from node.state.kinds import SINGLE_KEY
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import Change, Prerequisite, PutRRset, RemoveRdatas
 from node.state.name_servers import (
@@ -30,6 +29,7 @@ from node.state.name_servers import (
     source_zone,
 )
 from node.state.state import Accepted, State, is_read_only
+from node.state.terms import SINGLE_KEY
 from node.util.addresses import is_host_name
 from node.util.threads import run_in_own_thread
 from node.util.timers import next_period

@@ -3,10 +3,10 @@
 from dataclasses import dataclass, field
 
 from node.state.apply.settings import OIDC, OIDC_SECRET, oidc_index
-from node.state.kinds import SINGLE_KEY
 from node.state.model.command_types import SealedTable, purpose
 from node.state.model.settings_types import SECRET_COMMAND, Oidc
 from node.state.state import State
+from node.state.terms import SINGLE_KEY
 from node.zone.dnssec.keys import CannotDecrypt, Keyring
 
 

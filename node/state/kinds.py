@@ -26,6 +26,7 @@ from node.state.model.command import Step, decode_as
 from node.state.model.command_base import length_problem
 from node.state.model.command_types import Delete, Put, Row
 from node.state.state import TABLES, Refused, Result, State
+from node.state.terms import SINGLE_KEY
 from node.util import stable_msgpack
 from node.util.since import needed_format
 from node.zone.name import Name, format_name, to_text
@@ -270,9 +271,6 @@ class Kind(BaseKind[S]):
     def not_found(self, draft: Draft, key: Any) -> Refused:
         """Refuse a command about an unknown object."""
         return draft.refused("not-found", f"there is no {self.noun} {key_text(key)[:100]}", self.list_command)
-
-
-SINGLE_KEY = "cluster"
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)

@@ -33,3 +33,6 @@ NODE_HALTED = "node halted"
 
 Severity = Literal["info", "warning", "critical"]
 """The severity of an event, from the lowest to the highest."""
+
+SINGLE_KEY = "cluster"
+"""The key of an object of which a cluster has only one, such as its settings."""

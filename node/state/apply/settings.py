@@ -5,10 +5,11 @@ import msgspec
 from node.state.apply.sealed_tables import table_problem
 from node.state.apply.tokens import has_administrator
 from node.state.draft import Draft
-from node.state.kinds import SINGLE_KEY, Edit, SingleKind, store_setting
+from node.state.kinds import Edit, SingleKind, store_setting
 from node.state.model.command_types import SealedTable
 from node.state.model.settings_types import ClusterSettings, FirstZone, Oidc
 from node.state.state import Refused, State
+from node.state.terms import SINGLE_KEY
 from node.util.fields import find_problem
 from node.zone.name import format_name
 

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 
 from node.daemon.address_writers import AddressWriters
 from node.monitoring.context import FileSettings, Token
-from node.state.kinds import SINGLE_KEY
 from node.state.model.settings_types import OidcRole
 from node.state.state import State, UserState
+from node.state.terms import SINGLE_KEY
 from node.zone.grant import grant_from_text
 from node.zone.name import from_text
 

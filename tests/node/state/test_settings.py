@@ -4,12 +4,12 @@ import pytest
 from msgspec.structs import replace
 
 from node.state.apply.settings import OIDC, OIDC_SECRET, SETTINGS, cluster_settings
-from node.state.kinds import SINGLE_KEY
 from node.state.machine import apply_entry
 from node.state.model.command import Command, Entry
 from node.state.model.command_types import AddUserToken, PutUser, SealedTable
 from node.state.model.settings_types import ClusterSettings, Oidc, OidcRole
 from node.state.state import Accepted, Refused, Result, State
+from node.state.terms import SINGLE_KEY
 from raft.formats import FORMAT
 from tests.support.state.users import HASH, names, run, token
 

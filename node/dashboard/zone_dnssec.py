@@ -16,7 +16,7 @@ from node.dashboard.dnssec_steps import dnssec_steps
 from node.dashboard.layout import form, page, url_part
 from node.dashboard.preview import call_api, propose_or_preview, read_numbers
 from node.dashboard.zones import render_zone_page
-from node.state.apply.signing import zone_for_ds
+from node.state.apply.subzones import zone_for_ds
 from node.state.model.token_scopes import Need, allows
 from node.state.state import is_automatic
 from node.util.shell import quote_word

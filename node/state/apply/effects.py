@@ -95,7 +95,7 @@ def _find_forbidden_change(draft: Draft, apex: Name, own: set[Name]) -> str | No
     names = draft.changed_zones[apex]
     if before is None or after is None or names is None:
         return "all records"
-    # The delegation of a new zone replaces a CNAME.
+    # Before format 5, the delegation of a new zone replaces a CNAME.
     may_replace = bool(draft.created or draft.deleted) and _may_change(draft, apex)
     for name in sorted(names):
         for type_ in _changed_types(before, after, name):

@@ -7,7 +7,7 @@ from itertools import islice
 import msgspec
 
 from node.health.selection import SERVICE_TYPES
-from node.state.apply.signing import is_kept
+from node.state.apply.subzones import is_kept
 from node.state.changes.plan import Plan, PlanBuilder, record_name
 from node.state.changes.plan_difference import PlanDifference
 from node.state.state import State, is_read_only, why_read_only
@@ -28,6 +28,19 @@ Pair = tuple[RRset | None, RRset | None]
 """An RRset as it is and as it should be; None if there is none."""
 
 
+def any_version(pair: Pair) -> RRset:
+    """Return one of the RRsets of a change, which both have the same name and type."""
+    rrset = pair[0] or pair[1]
+    assert rrset is not None
+    return rrset
+
+
+def key_of(pair: Pair) -> tuple[Name, int]:
+    """Return the name and type that a change is for."""
+    rrset = any_version(pair)
+    return rrset.name, rrset.type
+
+
 class RecordSelection(msgspec.Struct, frozen=True):
     """Records to change; None and an empty pattern select all."""
 
@@ -46,8 +59,8 @@ class RecordPlanBuilder(PlanBuilder):
         self.managed: Container[Name] = {*state.services, *state.aliases}
         """Names whose addresses a service or ALIAS decides."""
 
-    def add_zone(self, zone: Zone, pairs: Sequence[Pair], own: Container[Name] = ()) -> None:
-        """Add the changes of a zone, except for records that are managed automatically or cannot be edited.
+    def select_editable(self, zone: Zone, pairs: Sequence[Pair], own: Container[Name] = ()) -> list[Pair]:
+        """Return the changes of a zone, except for records that are managed automatically or cannot be edited.
 
         ``own`` has the names whose NS and DS records are left to the cluster.
         """
@@ -68,7 +81,7 @@ class RecordPlanBuilder(PlanBuilder):
                 changed.append((before, after))
                 continue
             self.keep("record", record_name(rrset.name, rrset.type), why)
-        self.change_records(zone.name, changed)
+        return changed
 
 
 def plan_change(
@@ -97,7 +110,8 @@ def plan_change(
                     if after != rrset:
                         pairs.append((rrset, after))
         pairs.sort(key=lambda pair: (sort_key(pair[0].name), pair[0].type))
-        builder.add_zone(zone, pairs, {rrset.name for rrset, _ in pairs if is_kept(state, apex, rrset)})
+        own = {rrset.name for rrset, _ in pairs if is_kept(state, apex, rrset)}
+        builder.change_records(apex, builder.select_editable(zone, pairs, own))
     plan = builder.finish()
     if selected.type in (A, AAAA) and selected.rdata and rdata:
         # These come first, because a long preview is cut off. They are not in the digest, so that the user can edit

@@ -13,7 +13,7 @@ from node.state.apply.signing import signing_work
 from node.state.changes.plan import DesiredState, encode
 from node.state.changes.record_changes import RecordSelection, plan_change
 from node.state.draft import DELEGATED
-from node.state.model.command import ChangeZone
+from node.state.model.command import ChangeZone, DeleteZone
 from node.state.model.command_types import PutRRset
 from node.state.model.secondary_types import FinishRefresh, SecondaryZone
 from node.zone.name import from_text
@@ -36,6 +36,7 @@ DIGEST = f"1 13 2 {'0A' * 32}"
 def _api(cluster: FakeCluster) -> Api:
     api = Api(cluster)
     api.call("DELETE", "/v1/push/knot")  # undo does not delete records that a push target may have had before
+    write(api, "PUT", "/v1/zones/example.org", nameservers=[RIGHT])
     sign(cluster)
     write(api, "PUT", CHILD, nameservers=[RIGHT])
     return api
@@ -147,7 +148,8 @@ def test_the_delegation_of_a_restored_secondary_zone_follows_it(api: Api) -> Non
     write(api, "DELETE", CHILD)
     api.cluster.do(SECONDARY_ZONE.put(SecondaryZone(LAB, ("192.0.2.53:53",))))
     transfer(OTHER)
-    undo(api, write(api, "DELETE", CHILD))
+    api.cluster.do(DeleteZone(LAB, accept_loss=True))
+    undo(api, api.cluster.state.index)
     transfer(THIRD)
     assert servers(api) == [THIRD]
 

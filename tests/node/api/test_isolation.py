@@ -27,11 +27,12 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import LeaseRequest, PutRRset, Target
 from node.state.model.secondary_types import FollowCatalog, PromoteZone, SecondaryZone
+from node.state.name_servers import name_servers_at
 from node.state.state import Accepted, Refused, State
 from node.state.texts.events import event_text
 from node.zone.lease import LeaseKey
-from node.zone.name import Name, format_name, from_text, is_within
-from node.zone.rrset import CNAME, DS, GENERATED_TYPES, NS, SOA, TXT, A, RRset
+from node.zone.name import Name, format_name, from_text, is_within, to_text
+from node.zone.rrset import DS, GENERATED_TYPES, NS, SOA, TXT, A, RRset
 from node.zone.zone import Replacement, Zone
 from tests.support.api.fake_cluster import SETTINGS, Api, FakeCluster
 from tests.support.state.hosts import ORG, HostCluster, record
@@ -266,15 +267,13 @@ def with_zone_at_cname(name: str) -> TenantCluster:
     return cluster
 
 
-def test_deleting_a_zone_replaces_a_cname_above_it_only_with_rights_to_that_zone() -> None:
+@pytest.mark.parametrize("writable_zones", [(TEAM,), (CORP, TEAM)])
+def test_deleting_a_zone_replaces_no_cname_above_it(writable_zones: tuple[Name, ...]) -> None:
     """corp.test must then delegate the zone below the deleted one, and NS records cannot be beside a CNAME."""
     cluster = with_zone_at_cname("lab.team.corp.test")
-    result = cluster.do(DeleteZone(TEAM), writable_zones=(TEAM,))
+    result = cluster.do(DeleteZone(TEAM), writable_zones=writable_zones)
     assert isinstance(result, Refused)
-    assert result.detail == "this would also change lab.team.corp.test CNAME in the zone corp.test"
-
-    assert isinstance(cluster.do(DeleteZone(TEAM), writable_zones=(CORP, TEAM)), Accepted)
-    assert cluster.state.zones[CORP].get(from_text("lab.team.corp.test"), CNAME) is None
+    assert result.detail.startswith("the CNAME of lab.team.corp.test in corp.test is in the way")
 
 
 def test_a_catalog_that_drops_a_member_replaces_no_cname_above_it() -> None:
@@ -288,13 +287,14 @@ def test_a_catalog_that_drops_a_member_replaces_no_cname_above_it() -> None:
 
     result = cluster.do(FollowCatalog(catalog, cluster.state.index, serial, (member, CORP), (b"", b"m1")))
     assert isinstance(result, Refused)
-    assert result.detail == f"this would also change lab.{SECONDARY_ZONE} CNAME in the zone corp.test"
+    assert result.detail.startswith(f"the CNAME of lab.{SECONDARY_ZONE} in corp.test is in the way")
 
 
 def test_a_tenant_keeps_its_delegation_up_to_date() -> None:
     cluster = TenantCluster()
     name = from_text("new.corp.test")
-    assert cluster.send(put_zone("new.corp.test"))
+    (server,) = name_servers_at(cluster.state.zones[CORP], CORP)
+    assert cluster.send(put_zone("new.corp.test", to_text(server)))
     assert cluster.send(HttpRequest("PUT", "/v1/zones/new.corp.test/dnssec", {}))
     cluster.pass_time()
     assert all(cluster.state.zones[CORP].get(name, type_) for type_ in (NS, DS))

@@ -126,6 +126,7 @@ def test_a_delegation_further_down_is_lost_but_not_its_glue(cluster: FakeCluster
 
 
 def test_cname_that_the_delegation_in_a_signed_zone_replaces(api: Api) -> None:
+    api.cluster.state = msgspec.structs.replace(api.cluster.state, format=4)
     api.cluster.do(put(make_rrset(TEAM, CNAME, 60, [ELSEWHERE])))
     assert api.put("/v1/zones/example.org/dnssec", json={}).is_success
     warnings = warnings_of(api.put("/v1/zones/team.example.org", json=NEW_ZONE | {"sign": True}))

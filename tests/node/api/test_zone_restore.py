@@ -37,6 +37,7 @@ from node.state.model.command import (
 from node.state.model.command_types import (
     ApplySchedule,
     ClearOverrides,
+    DeleteRRset,
     EndpointKey,
     KeepSignatures,
     LeaseRequest,
@@ -54,8 +55,8 @@ from node.state.texts.sentences import describe_request
 from node.zone.check import check_zone
 from node.zone.dnssec.keys import Keyring
 from node.zone.lease import LeaseKey
-from node.zone.name import format_name, from_text
-from node.zone.rrset import DNSKEY, DS, NS, SOA, A, RRset, rdata_from_input, type_from_text
+from node.zone.name import Name, format_name, from_text
+from node.zone.rrset import CNAME, DNSKEY, DS, NS, SOA, A, RRset, rdata_from_input, type_from_text
 from node.zone.serial import is_newer
 from tests.support.api.dnssec import sign
 from tests.support.api.fake_cluster import KEYRING, NOW_MS, SETTINGS, SITES, WWW, ZONE, Api
@@ -104,8 +105,8 @@ def record(line: str) -> PutRRset:
     )
 
 
-def back_up(api: Api) -> ZoneBackup:
-    saved = extract_zone(BackupReader(io.BytesIO(api.get("/v1/backup").content)), ZONE)
+def back_up(api: Api, zone: Name = ZONE) -> ZoneBackup:
+    saved = extract_zone(BackupReader(io.BytesIO(api.get("/v1/backup").content)), zone)
     assert saved is not None
     return saved
 
@@ -559,7 +560,7 @@ def test_delegation_of_a_deleted_subzone_is_outdated_unless_it_has_moved(api: Ap
     sign(api.cluster)
     put_subzone(api, "ns.provider.example" if has_moved else format_name(SETTINGS.nameservers[0]))
     saved = back_up(api)
-    do(api, DeleteZone(LAB))
+    do(api, DeleteZone(LAB, accept_loss=True))
     warnings = restore_warnings(api, saved)
     assert ("no longer has that zone" in warnings) != has_moved
     assert ("the delegation and any DS" in warnings) != has_moved
@@ -569,8 +570,33 @@ def test_cname_that_a_later_subzone_replaces_gets_a_warning(api: Api) -> None:
     sign(api.cluster)
     do(api, ChangeZone(ZONE, (record("lab CNAME pages.example.net."),)))
     saved = back_up(api)
+    do(api, ChangeZone(ZONE, (DeleteRRset(LAB, CNAME),)))
     put_subzone(api, "ns.example.net")
     assert "the CNAME of lab.example.org is left out" in restore_warnings(api, saved)
+    assert api.cluster.state.zones[ZONE].get(LAB, NS) is not None
+
+
+def restore_subzone(api: Api, *meanwhile: Command) -> str:
+    """Delete the subzone, and return the warnings of its restore."""
+    saved = back_up(api, LAB)
+    do(api, DeleteZone(LAB, accept_loss=True), *meanwhile)
+    response = api.put("/v1/zones/lab.example.org/backup", content=msgspec.msgpack.encode(saved))
+    return response.raise_for_status().headers.get("Qdns-Warning", "")
+
+
+def test_later_cname_of_the_parent_stays_and_does_not_stop_the_restore(api: Api) -> None:
+    sign(api.cluster)
+    put_subzone(api, "ns.example.net")
+    warnings = restore_subzone(api, ChangeZone(ZONE, (record("lab CNAME pages.example.net."),)))
+    assert "the CNAME of lab.example.org in example.org is in the way" in warnings
+    assert api.cluster.state.zones[ZONE].get(LAB, CNAME) is not None
+
+
+def test_restore_says_that_the_ds_waits_for_other_servers(api: Api) -> None:
+    sign(api.cluster)
+    put_subzone(api, "ns.provider.example")
+    sign(api.cluster, LAB)
+    assert "no longer ask ns.provider.example" in restore_subzone(api)
 
 
 def test_deletion_is_advised_only_if_the_backup_has_the_present_key(api: Api) -> None:

@@ -5,6 +5,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from node.cli.errors import ExitCode
 from node.dns.lookup import lookup
@@ -85,7 +86,21 @@ def _moved_subzone(run_commands: RunCommands) -> None:
     run_commands("dnssec sign example.org", "zone create team.example.org --ns ns.provider.example --yes")
 
 
+@pytest.fixture(name="format_4")
+def _format_4(cluster: FakeCluster) -> None:
+    """The upgrade is not finished, so the log refuses no loss of a parent's record, and ``qdns`` must warn."""
+    cluster.state = replace(cluster.state, format=4)
+
+
 @pytest.mark.usefixtures("moved_subzone")
+def test_refused_deletion_says_how_to_keep_the_delegation(run_commands: RunCommands) -> None:
+    (refused,) = run_commands(f"{DELETE} --yes")
+    (keep,) = re.findall(r"record set [^;]*", refused.err)
+    *_, shown = run_commands(keep, f"{DELETE} --yes", "record show team.example.org --zone example.org")
+    assert "ns.provider.example" in shown.out
+
+
+@pytest.mark.usefixtures("moved_subzone", "format_4")
 def test_deletion_warns_once_before_the_question(
     run_commands: RunCommands, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -101,7 +116,7 @@ def test_deletion_warns_once_before_the_question(
     assert TEAM not in cluster.state.zones
 
 
-@pytest.mark.usefixtures("moved_subzone")
+@pytest.mark.usefixtures("moved_subzone", "format_4")
 @pytest.mark.parametrize(
     ("option", "code"), [("--yes", ExitCode.DONE), ("--dry-run", ExitCode.DIFFERENT), ("", ExitCode.USAGE)]
 )
@@ -127,6 +142,7 @@ def test_another_comment_keeps_the_delegation(run_commands: RunCommands) -> None
     assert "4711 13 2" in shown.out
 
 
+@pytest.mark.usefixtures("format_4")
 def test_replacing_a_cname_needs_confirmation(run_commands: RunCommands) -> None:
     run_commands("dnssec sign example.org", "record set team.example.org CNAME pages.example.net.")
     (refused,) = run_commands(CREATE)

@@ -6,9 +6,11 @@ from dataclasses import dataclass, field, replace
 from itertools import count
 from unittest.mock import Mock, patch
 
+import msgspec
 import pytest
 from structlog.testing import capture_logs
 
+from node.api_types.builders.dnssec import signing_row
 from node.cluster.parent_ds import DsUnknown, ParentDs
 from node.cluster.signing_tasks import BUSY_NAMES_MAX, DAY_S, DS_QUERIES_PER_PARENT_MAX, SigningTasks
 from node.config.schema import ZoneDnssecTable
@@ -181,6 +183,79 @@ def test_zones_below_a_signed_one_are_delegated() -> None:
     scene.run()
     assert scene.state.zones[ZONE].get(child, DS).rdatas == (key.ds(child),)
     assert scene.state.signing[child].ds_tags == (key.tag,)
+
+
+PUBLIC = from_text("firm.org")
+APP = from_text("app", PUBLIC)
+
+
+def scene_with_unused_parent(parent: Name = PUBLIC) -> tuple[Scene, Name]:
+    """Return a scene with a signed subzone, whose DS is both in the cluster's parent and in one elsewhere."""
+    scene = Scene()
+    child = from_text("app", parent)
+    settings = msgspec.structs.replace(SETTINGS, nameservers=(from_text("ns.example.net"),))
+    key = KEYRING.new_key(child)
+    for command in (
+        PutZone(parent, settings),
+        SignZone(parent, KEYRING.new_key(parent), NOW_S),
+        PutZone(child, settings),
+        SignZone(child, key, NOW_S),
+    ):
+        assert isinstance(scene.do(command), Accepted)
+    scene.run(DAY_S)
+    scene.ds = frozenset({key.ds(child)})
+    return scene, child
+
+
+def pass_days(scene: Scene) -> None:
+    for _ in range(6):
+        scene.run(DAY_S)
+
+
+def test_old_key_stays_until_the_public_parent_has_the_new_ds() -> None:
+    scene, _ = scene_with_unused_parent()
+    old_tag = scene.state.signing[APP].ds_key.tag
+    key = KEYRING.new_key(APP)
+    scene.do(RollKey(APP, key, scene.now_s))
+    pass_days(scene)
+    assert scene.state.signing[APP].step == "replace-ds"
+    assert signing_row(scene.state, APP).text.endswith(f"has a DS for key {old_tag}")
+    scene.ds = frozenset({key.ds(APP)})
+    pass_days(scene)
+    assert signing_row(scene.state, APP).text == "signed, and the parent zone has the DS"
+    assert scene.state.signing[APP].keys == (key,)
+
+
+@pytest.mark.parametrize("is_ds_foreign", [False, True])
+def test_signatures_stay_while_the_public_parent_has_a_ds(is_ds_foreign: bool) -> None:
+    scene, _ = scene_with_unused_parent()
+    if is_ds_foreign:
+        scene.ds = frozenset({KEYRING.new_key(APP).ds(APP)})
+    scene.do(UnsignZone(APP, scene.now_s))
+    scene.run()
+    pass_days(scene)
+    assert scene.state.signing[APP].step == "withdraw-ds"
+    scene.ds = frozenset()
+    pass_days(scene)
+    assert APP not in scene.state.signing
+
+
+@pytest.mark.parametrize(("has_answered", "step"), [(False, "signed"), (True, "replace-ds")])
+def test_unreachable_public_parent_counts_only_if_it_had_the_old_ds(has_answered: bool, step: str) -> None:
+    scene, _ = scene_with_unused_parent()
+    scene.do(RollKey(APP, KEYRING.new_key(APP), scene.now_s))
+    if has_answered:
+        pass_days(scene)
+    scene.ds = None
+    pass_days(scene)
+    assert scene.state.signing[APP].step == step
+
+
+def test_public_parent_does_not_count_for_an_internal_zone() -> None:
+    scene, child = scene_with_unused_parent(from_text("firm.internal"))
+    scene.do(RollKey(child, KEYRING.new_key(child), scene.now_s))
+    pass_days(scene)
+    assert scene.state.signing[child].step == "signed"
 
 
 def test_a_zone_below_a_delegation_has_its_ds_elsewhere() -> None:

@@ -46,7 +46,7 @@ from node.state.model.secondary_types import FollowCatalog, SecondaryZone
 from node.state.state import Refused
 from node.zone.catalog import Catalog
 from node.zone.name import Name, from_text
-from node.zone.rrset import CNAME, MX, NS, TXT, A, RRset, WrittenForm, make_rrset
+from node.zone.rrset import CNAME, MX, NS, TXT, A, RRset, WrittenForm, make_rrset, type_to_text
 from tests.support.state.classes import for_class, put_map
 from tests.support.state.commands import accept
 from tests.support.state.machine import SETTINGS, WWW, ZONE, MemoryCluster, rrset, service
@@ -544,6 +544,79 @@ def test_undo_takes_no_name_from_a_push_target(
     assert preview(cluster, write(cluster, *change)) == expected
 
 
+# --- conflicts with later changes -------------------------------------------------------------------
+
+MAIL = rrset("mail", "A", "192.0.2.25")
+SHOP_SERVERS = rrset("shop", "NS", "ns.example.com.")
+SHOP_DS = rrset("shop", "DS", f"1 13 2 {'ab' * 32}")
+
+
+@pytest.mark.parametrize(
+    ("deleted", "later"),
+    [
+        pytest.param(ADDRESS, put(SHOP_ALIAS), id="address beside an ALIAS"),
+        pytest.param(SHOP_ALIAS, put(ADDRESS), id="ALIAS beside an address"),
+        pytest.param(TEXT, put(SHOP_CNAME), id="text beside a CNAME"),
+        pytest.param(SHOP_CNAME, put(TEXT), id="CNAME beside a text"),
+        pytest.param(
+            SHOP_SERVERS, put(rrset("www.shop", "ALIAS", "lb.example.com.")), id="delegation above an ALIAS"
+        ),
+    ],
+)
+def test_undo_leaves_out_only_the_record_that_conflicts(deleted: RRset, later: Command) -> None:
+    cluster = signed()
+    accept(cluster, put(deleted, MAIL))
+    index = write(cluster, delete(deleted), delete(MAIL))
+    accept(cluster, later)
+    assert f"left shop.example.org {type_to_text(deleted.type)}" in preview(cluster, index)
+    undo(cluster, index)
+    assert cluster.zone.get(MAIL.name, A) == MAIL
+
+
+def test_undo_leaves_out_a_ds_whose_delegation_is_gone() -> None:
+    cluster = signed()
+    accept(cluster, put(SHOP_SERVERS, SHOP_DS))
+    index = write(cluster, delete(SHOP_DS))
+    accept(cluster, delete(SHOP_SERVERS))
+    assert preview(cluster, index) == ["left shop.example.org DS"]
+
+
+def test_undo_leaves_a_delegation_that_has_got_a_ds() -> None:
+    cluster = signed()
+    index = write(cluster, put(SHOP_SERVERS))
+    accept(cluster, put(SHOP_DS))
+    assert preview(cluster, index) == ["left shop.example.org NS"]
+
+
+def test_undo_keeps_an_address_if_the_cname_before_it_cannot_come_back() -> None:
+    cluster = signed()
+    accept(cluster, put(SHOP_CNAME))
+    index = write(cluster, delete(SHOP_CNAME), put(ADDRESS))
+    accept(cluster, put(TEXT))
+    assert preview(cluster, index) == ["left shop.example.org A", "left shop.example.org CNAME"]
+
+
+def test_undo_leaves_out_a_digest_of_the_zone() -> None:
+    cluster = signed()
+    digest = rrset("@", "ZONEMD", f"{cluster.zone.serial + 1} 1 1 {'ab' * 48}")
+    accept(cluster, put(MAIL, digest))
+    index = write(cluster, delete(MAIL))
+    assert sorted(preview(cluster, index)) == ["added mail.example.org A", "left example.org ZONEMD"]
+
+
+def test_undo_of_a_removed_endpoint_leaves_a_later_one_alone() -> None:
+    cluster = signed()
+    accept(cluster, PutService(service("192.0.2.1", "192.0.2.2")))
+    index = write(cluster, PutService(service("192.0.2.1")))
+    accept(cluster, PutService(service("192.0.2.1", "192.0.2.3")))
+    undo(cluster, index)
+    assert {endpoint.key for endpoint in cluster.state.services[WWW].service.endpoints} == {
+        "192.0.2.1",
+        "192.0.2.2",
+        "192.0.2.3",
+    }
+
+
 # --- subzones of a signed zone ----------------------------------------------------------------------
 
 
@@ -575,10 +648,14 @@ def test_undo_of_a_deleted_cname_does_not_remove_the_delegation_of_a_later_subzo
     ("later", "expected"),
     [
         pytest.param(delete(SHOP_CNAME), ["added shop.example.org"], id="CNAME is deleted"),
-        pytest.param(PutZone(SHOP, SETTINGS), ["left shop.example.org"], id="subzone is created again"),
+        pytest.param(
+            BatchCommand((delete(SHOP_CNAME), PutZone(SHOP, SETTINGS))),
+            ["left shop.example.org"],
+            id="subzone is created again",
+        ),
         pytest.param(
             UnsignZone(ZONE, TIME_S, force=True),
-            ["added shop.example.org", "removed shop.example.org CNAME"],
+            ["added shop.example.org", "added shop.example.org NS", "removed shop.example.org CNAME"],
             id="parent is no longer signed",
         ),
     ],

@@ -4,5 +4,6 @@ A request passes ``server``, ``app`` and ``dispatch``. Its handler gets the comp
 
 - ``http`` has what all handlers need: routes, requests, errors and limits.
 - ``auth`` decides who the client is and what it may do.
+- ``review`` finds the harms of a write, and the advice about it.
 - ``v1`` has the handlers. The outer packages ``node.dashboard`` and ``node.compat`` add their own.
 """

@@ -25,6 +25,8 @@ class ImportReport(Struct):
 
     This is set only in a dry run, and only if there are such answers.
     """
+    harms: list[str] | UnsetType = UNSET
+    """Only in a dry run that finds any: the harms for which the import needs ``accept_loss=true``."""
     service_diff: list[str] | UnsetType = UNSET
     """Only when importing several files: the changes of services, client classes and their records."""
     shadowed: list[str] | UnsetType = UNSET
@@ -48,6 +50,8 @@ class ImportReports(Struct):
     zones: list[ImportReport]
     refused: dict[str, str]
     """Only in a dry run: zones that cannot be imported, and why."""
+    harms: list[str] | UnsetType = UNSET
+    """Only in a dry run that finds any: the harms for which the import needs ``accept_loss=true``."""
     index: Index | UnsetType = UNSET
     changed: bool = False
     missing_addresses: list[MissingAddresses] = []

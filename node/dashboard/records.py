@@ -13,8 +13,8 @@ from node.api.http.request_body import read_model
 from node.api.v1.bulk import propose_plan, try_plan
 from node.api.v1.models import RecordsBody
 from node.api.v1.records import plan_records
-from node.api.write_warnings import sort_warnings
 from node.dashboard.layout import form, page, redirect_after, render_page
+from node.dashboard.preview import consent_fields, list_advice
 from node.dashboard.record_fields import read_seconds
 
 CHANGES_SHOWN = 200
@@ -57,7 +57,10 @@ def post_records(context: ApiContext, request: Request) -> Reply:
         back=(f"/records?{urlencode(selection)}", "Find and replace"),
         changes=changes[:CHANGES_SHOWN],
         count=len(changes),
-        write_warnings=sort_warnings(request.warnings)[:CHANGES_SHOWN],
+        harms=request.harms,
+        write_warnings=list_advice(request)[:CHANGES_SHOWN],
         kept=[change for change in row.changes if change.change == "left"],
-        sent={key: value for key, value in body.items() if value not in ("", None)} | {"plan": row.plan},
+        sent={key: value for key, value in body.items() if value not in ("", None)}
+        | {"plan": row.plan}
+        | consent_fields(request),
     )

@@ -61,6 +61,8 @@ class Preview:
     refused: list[str] = field(default_factory=list)
     """The zones that are not imported because of their losses."""
     rows: list[ImportReport] = field(default_factory=list)
+    harms: list[str] = field(default_factory=list)
+    """What the import of these rows would harm in the cluster."""
     commands: list[str] = field(default_factory=list)
     """The commands that load the networks of locations."""
     missing_maps: list[str] = field(default_factory=list)

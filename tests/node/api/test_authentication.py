@@ -230,7 +230,7 @@ def test_readers_see_no_secrets_of_checks(cluster: FakeCluster) -> None:
     check = {"url": "http://{}:80/?token=hunter2", "headers": headers}
     body = {"zone": "example.org", "healthcheck": check, "endpoints": ["192.0.2.1"]}
     writer.put(url, json=body | {"healthcheck": check | {"url": "http://{}:80/hunter2"}}, headers=bearer())
-    assert writer.put(url, json=body, headers=bearer()).status_code == 200
+    assert writer.put(f"{url}?accept_loss=true", json=body, headers=bearer()).status_code == 200
     assert writer.get(url, headers=bearer()).json()["definition"]["healthcheck"]["headers"] == headers
     reader = with_token(cluster, "read", "heartbeat")
     for path in (

@@ -20,6 +20,7 @@ from node.api.http.http_types import Download
 from node.api.http.routes import find_route
 from node.api.loop_thread import LoopThread
 from node.cli.client import Client, _quota_wait_s
+from node.cli.write_state import Writes
 from node.cluster import write_queue, write_rates
 from node.cluster.main_loop import MainLoop
 from node.cluster.proposer import Proposer
@@ -88,7 +89,7 @@ def test_programs_can_try_again(api: Api, monkeypatch: pytest.MonkeyPatch) -> No
     responses = iter([refused, httpx.Response(200)])
     waits = []
     monkeypatch.setattr("node.cli.client.time", SimpleNamespace(sleep=waits.append))
-    sender = SimpleNamespace(_send_once=lambda *_, **__: next(responses))
+    sender = SimpleNamespace(_send_once=lambda *_, **__: next(responses), _writes=Writes())
     assert Client._send(sender, "GET", "", None).status_code == 200
     assert waits == [7]
 

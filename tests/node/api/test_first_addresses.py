@@ -3,13 +3,13 @@
 import asyncio
 import json
 import time
+from dataclasses import replace
 
 import httpx
 import pytest
 
 from node.api import first_addresses
-from node.api.effect_warnings import effect_warnings
-from node.api.http.http_types import Identity
+from node.api.review.effects import effect_warnings
 from node.probe.hosts.resolver import AddressAnswer
 from node.state.apply.tokens import TOKEN
 from node.state.model.command import PutService
@@ -18,6 +18,7 @@ from node.state.state import addresses_of
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, A
 from tests.support.api.fake_cluster import WWW, ZONE, Api, FakeCluster, service
+from tests.support.api.review import make_outcome
 from tests.support.api.tokens import bearer, digest_of
 from tests.support.probe.resolvers import SERVFAIL, StubResolver
 
@@ -232,8 +233,8 @@ def test_write_is_not_blamed_for_the_outage_of_a_later_one(cluster: FakeCluster)
     cluster.vote("192.0.2.1", False, "ns1", fqdn=APP)
     index = cluster.state.index
     cluster.vote("192.0.2.1", False, "ns2", fqdn=APP)
-    admin = Identity("admin", ("admin",))
+    outcome = make_outcome(cluster.state, cluster.state)
     assert "app.example.org has no healthy endpoint" in " ".join(
-        effect_warnings(cluster.state, admin, index + 1)
+        effect_warnings(replace(outcome, index=index + 1))
     )
-    assert effect_warnings(cluster.state, admin, index) == []
+    assert effect_warnings(replace(outcome, index=index)) == []

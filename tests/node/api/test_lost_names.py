@@ -9,9 +9,9 @@ import httpx
 import msgspec
 import pytest
 
-from node.api import lost_names
-from node.api.hidden_names import iter_hidden_name_warnings
-from node.api.lost_names import describe_lost_names
+from node.api.review import lost_names
+from node.api.review.hidden_names import iter_hidden_name_warnings
+from node.api.review.lost_names import describe_lost_names
 from node.dns.lookup import AnswerKind, lookup
 from node.imports import zone_file
 from node.state.changes.plan import DesiredState
@@ -27,11 +27,13 @@ from tests.support.api import forms, plans, tokens
 from tests.support.api.fake_cluster import SEED, SETTINGS, ZONE, Api, FakeCluster
 from tests.support.api.forms import hidden, send
 from tests.support.api.pages import text
+from tests.support.api.review import make_outcome
 
 TEAM = from_text("team.example.org")
 WIKI = from_text("wiki.team.example.org")
 ELSEWHERE = from_text("ns.example.net")
 LOST_WIKI = "1 name in example.org stops resolving: wiki.team.example.org;"
+ACCEPT = "?accept_loss=true"
 NEW_ZONE = {"nameservers": ["ns.example.net"]}
 
 
@@ -129,8 +131,9 @@ def test_cname_that_the_delegation_in_a_signed_zone_replaces(api: Api) -> None:
     api.cluster.state = msgspec.structs.replace(api.cluster.state, format=4)
     api.cluster.do(put(make_rrset(TEAM, CNAME, 60, [ELSEWHERE])))
     assert api.put("/v1/zones/example.org/dnssec", json={}).is_success
-    warnings = warnings_of(api.put("/v1/zones/team.example.org", json=NEW_ZONE | {"sign": True}))
-    assert "2 names in example.org stop resolving: team.example.org, wiki.team.example.org;" in warnings
+    warnings = warnings_of(api.put(f"/v1/zones/team.example.org{ACCEPT}", json=NEW_ZONE | {"sign": True}))
+    assert "the CNAME of team.example.org in example.org is deleted" in warnings
+    assert LOST_WIKI in warnings
     assert api.cluster.state.zones[ZONE].get(TEAM, CNAME) is None
 
 
@@ -160,8 +163,7 @@ def test_only_a_new_cut_leaves_the_event_loop(cluster: FakeCluster) -> None:
     assert run_briefly(lambda: losses_of(cluster, put(make_rrset(TEAM, NS, 90, [ELSEWHERE]))), 60) == []
 
 
-@pytest.mark.parametrize("query", ["", "?dry_run=true"])
-@pytest.mark.parametrize(
+HIDING_WRITES = pytest.mark.parametrize(
     ("path", "options"),
     [
         ("/v1/zones/team.example.org", {"json": NEW_ZONE}),
@@ -178,17 +180,53 @@ def test_only_a_new_cut_leaves_the_event_loop(cluster: FakeCluster) -> None:
         ("/v1/zones/example.org/rrsets/team.example.org/DNAME", {"json": {"rdatas": ["example.net."]}}),
     ],
 )
-def test_writes_go_ahead_with_a_warning(api: Api, path: str, options: dict[str, Any], query: str) -> None:
+
+
+@HIDING_WRITES
+def test_write_that_hides_a_name_is_refused(api: Api, path: str, options: dict[str, Any]) -> None:
+    index = api.cluster.state.index
+    response = api.put(path, **options)
+    assert response.status_code == 409
+    assert LOST_WIKI in response.json()["findings"][0]["text"]
+    assert has_address(api.cluster.state, WIKI)
+    assert api.cluster.state.index == index or path == "/v1/zone-files"  # it stages even one zone
+
+
+@HIDING_WRITES
+@pytest.mark.parametrize("query", [ACCEPT, "?dry_run=true"])
+def test_dry_run_and_accepted_write_warn(api: Api, path: str, options: dict[str, Any], query: str) -> None:
     assert LOST_WIKI in warnings_of(api.put(path + query, **options))
-    assert has_address(api.cluster.state, WIKI) is bool(query)
+    assert has_address(api.cluster.state, WIKI) is (query != ACCEPT)
 
 
 def test_import_in_parts(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(zone_file, "SINGLE_ENTRY_CHANGES_MAX", 0)
     file = "@ NS ns1\nwiki.team A 192.0.2.1\nteam NS ns.example.net.\n"
     entries = len(api.cluster.entries)
-    assert LOST_WIKI in warnings_of(api.put("/v1/zones/example.org/file", content=file))
-    assert len(api.cluster.entries) > entries + 1
+    assert LOST_WIKI in api.put("/v1/zones/example.org/file", content=file).json()["detail"]
+    assert len(api.cluster.entries) > entries
+    assert has_address(api.cluster.state, WIKI)
+
+    assert LOST_WIKI in warnings_of(api.put(f"/v1/zones/example.org/file{ACCEPT}", content=file))
+    assert not has_address(api.cluster.state, WIKI)
+
+
+def test_delegation_in_place_of_records_that_the_same_write_deletes(api: Api) -> None:
+    api.cluster.do(put(address(TEAM)))
+    response = api.put("/v1/zones/example.org/file", content="@ NS ns1\nteam NS ns.example.net.\n")
+    assert "resolving" not in warnings_of(response)
+
+
+def test_disabled_delegation_is_reviewed_when_it_is_enabled(api: Api) -> None:
+    path = f"{RRSETS}/team.example.org/NS"
+    assert api.put(path, json={"rdatas": ["ns.example.net."], "disabled": True}).is_success
+    assert api.put(path, json={"rdatas": ["ns.example.net."]}).json()["code"] == "harm"
+
+
+def test_wildcard_is_only_advice_even_beside_a_cut_on_existing_names(api: Api) -> None:
+    api.cluster.do(put(address(from_text("*.example.org"))))
+    zones = (PutZone(TEAM, SETTINGS, (address(WIKI),)), PutZone(from_text("lab.example.org"), SETTINGS))
+    assert "*.lab.example.org" in warnings_of(plans.post(api, "/v1/apply", DesiredState(zones=zones)))
 
 
 def test_names_that_the_same_write_deletes_are_not_listed(api: Api) -> None:
@@ -208,7 +246,7 @@ def test_names_that_another_zone_of_the_import_has_are_not_listed(api: Api, quer
     assert (TEAM in api.cluster.state.zones) is not bool(query)
 
 
-@pytest.mark.parametrize("path", ["/v1/plan", "/v1/apply"])
+@pytest.mark.parametrize("path", ["/v1/plan", f"/v1/apply{ACCEPT}"])
 def test_plan_and_apply(api: Api, path: str) -> None:
     desired = msgspec.structs.replace(plans.FILE, zones=(*SEED.zones, PutZone(TEAM, SETTINGS)))
     assert LOST_WIKI in warnings_of(plans.post(api, path, desired))
@@ -216,7 +254,17 @@ def test_plan_and_apply(api: Api, path: str) -> None:
 
 def test_powerdns_api(api: Api) -> None:
     body = {"name": "team.example.org.", "kind": "Native", "nameservers": ["ns.example.net."]}
-    assert LOST_WIKI in warnings_of(api.call("POST", "/api/v1/servers/localhost/zones", json=body))
+    response = api.call("POST", f"/api/v1/servers/localhost/zones{ACCEPT}", json=body)
+    assert response.status_code == 422
+    assert LOST_WIKI in response.json()["error"]
+    assert "create the zone with qdns" in response.json()["error"]
+
+
+def test_powerdns_api_takes_a_delegation_as_written(api: Api) -> None:
+    records = [{"content": "ns.example.net.", "disabled": False}]
+    rrset = {"name": "team.example.org.", "type": "NS", "ttl": 60, "changetype": "REPLACE", "records": records}
+    response = api.call("PATCH", "/api/v1/servers/localhost/zones/example.org.", json={"rrsets": [rrset]})
+    assert LOST_WIKI in warnings_of(response)
 
 
 @pytest.mark.parametrize("query", ["", "?dry_run=true"])
@@ -283,7 +331,9 @@ ADDRESS = {"rdatas": ["192.0.2.2"]}
 
 @pytest.fixture(name="subzone", params=["without a delegation", "delegated"])
 def _subzone(api: Api, request: pytest.FixtureRequest) -> None:
-    assert api.put("/v1/zones/team.example.org", json={"nameservers": ["ns.team.example.org"]}).is_success
+    assert api.put(
+        f"/v1/zones/team.example.org{ACCEPT}", json={"nameservers": ["ns.team.example.org"]}
+    ).is_success
     if request.param == "delegated":
         api.cluster.do(put(make_rrset(TEAM, NS, 60, [ELSEWHERE])))
 
@@ -356,7 +406,7 @@ def test_name_servers_are_read_once_for_all_hidden_names(api: Api, monkeypatch: 
     command = put(*(address(from_text(f"h{number}.team.example.org")) for number in range(50)))
     api.cluster.do(command)
     state = api.cluster.state
-    assert len(list(iter_hidden_name_warnings(state, state, state, [command]))) == 1
+    assert len(list(iter_hidden_name_warnings(make_outcome(state, state, command)))) == 1
     assert targets_of.call_count < 10
 
 

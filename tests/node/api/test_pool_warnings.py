@@ -5,7 +5,7 @@ from itertools import permutations
 import pytest
 
 from node.api.dispatch import WARNINGS_MAX
-from node.api.write_warnings import iter_fallback_warnings, iter_pool_warnings
+from node.api.review.pools import iter_fallback_warnings, iter_pool_warnings
 from node.health.service import Failback, HostName, IpAddress
 from node.state.model.command import Command, DeleteService
 from node.state.model.command_types import ClearOverrides, EndpointKey, SetOverrides
@@ -13,6 +13,7 @@ from node.state.state import ZoneView
 from node.state.zone_view import update_view
 from node.zone.name import Name, from_text
 from tests.support.api.fake_cluster import Api
+from tests.support.api.review import make_outcome
 from tests.support.state.hosts import COM, ORG, HostCluster, pool, record, unchecked
 
 EU = "eu.example.com"
@@ -41,10 +42,8 @@ def last_warnings(*commands: Command, readable: tuple[Name, ...] = (ORG, COM)) -
         before = cluster.state
         cluster.do(command, allow_empty=True)
     visible = update_view(ZoneView(readable=frozenset(readable)), cluster.state)
-    return [
-        *iter_fallback_warnings(before, cluster.state, command),
-        *iter_pool_warnings(before, visible, command),
-    ]
+    outcome = make_outcome(before, cluster.state, command, visible=visible)
+    return [*iter_fallback_warnings(outcome), *iter_pool_warnings(outcome)]
 
 
 @pytest.mark.parametrize("commands", list(permutations((POOL_WITH_FALLBACK, OUTER))))

@@ -7,11 +7,13 @@ from typing import Any
 import pytest
 
 from node.api.http.http_types import Identity
-from node.api.security_warnings import iter_security_warnings
+from node.api.review.internal_zones import iter_internal_zone_warnings
+from node.api.review.rights import iter_rights_warnings
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
 from node.state.node_tags import NodeTags
 from tests.support.api.fake_cluster import Api, FakeCluster, Peer
+from tests.support.api.review import make_outcome
 from tests.support.api.tokens import ADMIN, bearer, digest_of
 
 PRIVATE = "10.1.0.1:53"
@@ -27,7 +29,9 @@ def put(api: Api, path: str, **body: Any) -> str:
 
 
 def create_zone(api: Api, zone: str) -> str:
-    return put(api, f"/v1/zones/{zone}", nameservers=["ns1.example.net"])
+    return put(
+        api, f"/v1/zones/{zone}{'' if '?' in zone else '?accept_loss=true'}", nameservers=["ns1.example.net"]
+    )
 
 
 @pytest.mark.parametrize(
@@ -56,15 +60,9 @@ def test_client_of_some_zones_is_not_warned(cluster: FakeCluster) -> None:
     api = Api(cluster, dns__server__addresses=(PUBLIC,))
     create_zone(api, "office.internal")
 
-    context = replace(api.context, has_zone_view=True)
-    assert (
-        list(
-            iter_security_warnings(
-                context, Identity("shop", ("write zone=office.internal",)), cluster.state, cluster.state.index
-            )
-        )
-        == []
-    )
+    outcome = make_outcome(cluster.state, cluster.state)
+    outcome.context = replace(api.context, has_zone_view=True)
+    assert list(iter_internal_zone_warnings(outcome)) == []
 
 
 EXPOSED = "shop may change name servers (ns1.example.net), and so redirect zones beyond its rights: second.com;"
@@ -103,7 +101,9 @@ def test_user_who_gets_rights_to_name_servers(hoster: Api) -> None:
 
     state = hoster.cluster.state
     before_login = Identity("", ())
-    assert list(iter_security_warnings(hoster.context, before_login, state, state.index)) == []
+    outcome = make_outcome(state, state, identity=before_login)
+    outcome.context = hoster.context
+    assert list(iter_rights_warnings(outcome)) == []
 
 
 @pytest.mark.parametrize(("grant", "warns"), [("**.example.net", True), ("**.example.net TXT", False)])

@@ -126,11 +126,11 @@ def test_right_to_read_all_zones_gives_no_secrets_of_an_earlier_zone(api: Api, c
 
 def test_administrator_is_warned_before_an_undo_from_an_earlier_zone(api: Api) -> None:
     index = api.cluster.state.index
-    assert "Qdns-Warning" not in api.get(f"/v1/audit/{index}/undo", headers=ADMIN).headers
+    warning = "before the zone empty.test was last created"
+    assert warning not in api.get(f"/v1/audit/{index}/undo", headers=ADMIN).headers.get("Qdns-Warning", "")
 
     commit(api, DELETE)
     commit(api, CREATE)
-    warning = "before the zone empty.test was last created"
     assert warning in api.get(f"/v1/audit/{index}/undo", headers=ADMIN).headers["Qdns-Warning"]
     assert warning in api.get(f"/undo/{index}", headers=ADMIN).text
 

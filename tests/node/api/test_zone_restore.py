@@ -525,7 +525,7 @@ def test_stolen_session_restores_no_key_or_privileged_probe(
 
 
 def put_subzone(api: Api, server: str) -> None:
-    api.put("/v1/zones/lab.example.org", json={"nameservers": [server]}).raise_for_status()
+    api.put("/v1/zones/lab.example.org?accept_loss=true", json={"nameservers": [server]}).raise_for_status()
 
 
 def restore_warnings(api: Api, saved: ZoneBackup, query: str = "") -> str:

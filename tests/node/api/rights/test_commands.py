@@ -290,13 +290,14 @@ class Trial:
 
     async def mark(self, client: str, command: Command, confirmation: str = "") -> str:
         """Return the mark for what happens, or the response if no mark fits."""
-        route = Operation("POST", "/command", "heartbeat" if client == "beat" else "read")
+        route = Operation("POST", "/v1/command", "heartbeat" if client == "beat" else "read")
         route.accepts_zone_scopes = True
         route.parameters = ()
         route.handler = lambda _context, _request: Proposal(command, write_response)
         self.cluster.state = self.state
         headers = {"Qdns-Confirmation": confirmation}
-        response = await send(self.dispatcher, client, "POST", "/command", route=route, headers=headers)
+        url = "/v1/command?accept_loss=true"
+        response = await send(self.dispatcher, client, "POST", url, route=route, headers=headers)
 
         text = response.body.decode()
         after = self.cluster.state

@@ -9,15 +9,17 @@ also deletes records in a parent zone when a subzone is delegated or signed.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from itertools import islice, takewhile
+from functools import partial
+from itertools import islice
 
-from node.api.write_warnings import iter_changed_rrsets
+from node.api.review.outcome import Advice, Intent, Outcome, iter_events_at
+from node.api.review.records import iter_changed_rrsets, iter_written_rrsets
 from node.dns.lookup import zone_for
 from node.dns.tree_walk import NameStatus, locate, targets_of
 from node.state.event_values import format_some
-from node.state.model.command import Command
+from node.state.model.command import ChangeZone, Command, StageImport
 from node.state.name_servers import node_addresses, other_name_servers
-from node.state.state import State, ZoneView, iter_events_after, zone_above
+from node.state.state import State, ZoneView, zone_above
 from node.util.cancellation import require_thread, until_cancelled
 from node.util.text import pluralize
 from node.zone.name import ROOT, Name, format_name, from_text, iter_ancestors
@@ -29,6 +31,7 @@ CHECKED_NAMES_MAX = 20_000
 """Names below the cuts of one zone that are looked up, before and after a write."""
 _APEX_TYPES = GENERATED_TYPES | KEY_TYPES | {SOA, NS, NSEC3PARAM}
 """A new zone has these records by itself, so they are no substitute for those that its name had."""
+_CUT_TYPES = GENERATED_TYPES | {NS, DS}
 _NO_ZONE = Zone(ROOT, 0)
 
 _ZONE_TEXTS = {
@@ -46,6 +49,32 @@ _WILDCARD_ADVICE = "to keep them, give both the records of the wildcard in {zone
 
 Cuts = dict[Name, str]
 """The names of new cuts, each with the template of its warning."""
+
+
+def covers_names(intent: Intent) -> bool:
+    """Return whether a new zone, delegation or DNAME lies on names that exist. A wildcard above does not count."""
+    # Other protocols cannot confirm, and their own servers take a delegation as it is written.
+    record_cuts = _iter_written_cuts(intent) if intent.request.route.can_confirm else ()
+    for cut in (*intent.new_zones, *record_cuts):
+        zone = zone_for(intent.before.zones, cut, ANY)
+        if zone is not None and zone.name != cut and zone.nodes.get(cut, NO_NODE).is_visible:
+            return True
+    return False
+
+
+def _iter_written_cuts(intent: Intent) -> Iterator[Name]:
+    for step in intent.steps:
+        if isinstance(step, ChangeZone | StageImport) and (zone := intent.before.zones.get(step.zone)):
+            for rrset in until_cancelled(iter_written_rrsets(step)):
+                if rrset.type in _RECORD_TEXTS and rrset.type not in _served_types(zone, rrset.name):
+                    yield rrset.name
+
+
+def find_lost_names(outcome: Outcome) -> list[str]:
+    """Return the warnings about the names that a write takes out of DNS without naming them."""
+    return describe_lost_names(
+        outcome.visible, outcome.before, outcome.after, outcome.intent.commands, outcome.index
+    )
 
 
 def describe_lost_names(
@@ -67,7 +96,7 @@ def _find_affected_zones(before: State, after: State, index: int) -> set[Name]:
     """Return the zones whose delegation the cluster may have changed at a log index, and perhaps a few more."""
     zones: set[Name] = set()
     parents: set[Name] = set()
-    for event in takewhile(lambda event: event.index == index, iter_events_after(after, index - 1)):
+    for event in iter_events_at(after, index):
         if event.kind in _ZONE_TEXTS:
             zones.add(from_text(event.subject))
         elif event.kind in ("zone.deleted", "dnssec.step_changed"):  # both also delegate the zones below
@@ -101,12 +130,12 @@ def _iter_parent_warnings(visible: State, before: State, after: State, index: in
         # The name was delegated, so it had no CNAME: it has lost its NS records, or only its DS.
         servers = format_some(sorted(map(format_name, others)))
         if NS in lost_types:
-            yield (
+            yield Advice(
                 f"the delegation of {place} is deleted too, with any DS; to keep the NS records for {servers}, "
                 "give them another comment in the parent before you delete the zone, or add them again afterwards"
             )
         elif name not in after.zones:
-            yield (
+            yield Advice(
                 f"the DS of {place} is deleted too; if the zone is signed at {servers}, "
                 "add the DS again after the deletion"
             )
@@ -121,7 +150,7 @@ def _iter_new_cuts(
     before: State, after: State, commands: Iterable[Command], index: int
 ) -> Iterator[tuple[Name, Name, str]]:
     """Yield the zone that answered for each new cut so far, and the cut's name and warning. New zones come first."""
-    for event in takewhile(lambda event: event.index == index, iter_events_after(after, index - 1)):
+    for event in iter_events_at(after, index):
         if event.kind in _ZONE_TEXTS:
             cut = from_text(event.subject)
             above = zone_for(before.zones, cut, ANY)
@@ -161,8 +190,9 @@ def _iter_warnings(
 
     lost: dict[Name, list[str]] = {}
     for name, cut in until_cancelled(candidates.items()):
-        # At the cut, the cluster itself may have replaced a CNAME with the delegation.
-        is_deleted = name != cut and bool(_served_types(old, name)) and not _served_types(new, name)
+        # The client has deleted the records itself, perhaps to put the delegation in their place.
+        kept_types = _served_types(new, name) - (_CUT_TYPES if name == cut else set())
+        is_deleted = bool(_served_types(old, name)) and not kept_types
         # A zone further down goes on answering. It may be missing in ``after``, which is a view in some dry runs.
         is_elsewhere = zone_for(before, name, ANY) is not old
         if is_deleted or is_elsewhere or name in glue:
@@ -175,10 +205,15 @@ def _iter_warnings(
         zone = format_name(apex)
         names_stop = pluralize(len(names), f"name in {zone} stops", f"names in {zone} stop")
         listed = f"{names_stop} resolving: {format_some(sorted(names))}"
-        advice = _COPY_ADVICE if old.nodes.get(cut, NO_NODE).is_visible else _WILDCARD_ADVICE
-        yield cuts[cut].format(cut=format_name(cut), names=listed, advice=advice.format(zone=zone))
+        describe = partial(cuts[cut].format, cut=format_name(cut), names=listed)
+        if old.nodes.get(cut, NO_NODE).is_visible:
+            yield describe(advice=_COPY_ADVICE)
+        else:  # every new name hides a wildcard
+            yield Advice(describe(advice=_WILDCARD_ADVICE.format(zone=zone)))
     if len(below) > CHECKED_NAMES_MAX:
-        yield f"more names in {format_name(apex)} may stop resolving: only {CHECKED_NAMES_MAX:,} were checked"
+        yield Advice(
+            f"more names in {format_name(apex)} may stop resolving: only {CHECKED_NAMES_MAX:,} were checked"
+        )
 
 
 def _iter_names_below(zone: Zone, cuts: Collection[Name]) -> Iterator[tuple[Name, Name]]:

@@ -3,21 +3,22 @@
 import fnmatch
 from collections.abc import Iterator
 
+from node.api.review.outcome import Outcome
 from node.cluster.cluster_tables import decrypt_tables
 from node.config.schema import NotifyTable
 from node.state.notification import NAMES, SEVERITIES, highest_severity, passes_service_filter
 from node.state.state import State, iter_publishers
 from node.util.cancellation import until_cancelled
-from node.zone.dnssec.keys import Keyring
 from node.zone.name import format_name
 
 
-def iter_receiver_warnings(keyring: Keyring, state: State, index: int) -> Iterator[str]:
-    """Yield the warnings about the receivers that the write at a log index has created or changed."""
-    saved = {name for name, row in state.sealed_receivers.items() if row.index == index}
+def iter_receiver_warnings(outcome: Outcome) -> Iterator[str]:
+    """Yield the warnings about the receivers that a write has created or changed."""
+    state = outcome.visible
+    saved = {name for name, row in state.sealed_receivers.items() if row.index == outcome.index}
     if not saved:
         return
-    for receiver in decrypt_tables(state, keyring, ()).receivers:
+    for receiver in decrypt_tables(state, outcome.context.cluster.keyring, ()).receivers:
         if receiver.name in saved:
             yield from _iter_filter_warnings(state, receiver)
 

@@ -1,9 +1,10 @@
 """Warnings about records that are written to a zone although a subzone in the same cluster answers for their names."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from itertools import chain, takewhile
 
-from node.api.write_warnings import iter_changed_rrsets, readable_zones
+from node.api.review.outcome import Outcome
+from node.api.review.records import iter_changed_rrsets
 from node.state.event_values import format_some
 from node.state.model.class_types import ChangeClassRRset
 from node.state.model.command import Command, steps_of
@@ -16,24 +17,22 @@ from node.zone.rrset import DS, GENERATED_TYPES, NS
 from node.zone.zone import Zone
 
 
-def iter_hidden_name_warnings(
-    visible: State, before: State, after: State, commands: Iterable[Command]
-) -> Iterator[str]:
-    """Yield one warning for each subzone that hides records which these applied commands have written.
+def iter_hidden_name_warnings(outcome: Outcome) -> Iterator[str]:
+    """Yield one warning for each subzone that hides records which a write has written.
 
-    The warnings name only zones that the client who sees ``visible`` may read.
+    The warnings name only zones that the client may read.
     """
-    zones = readable_zones(visible, after)
+    zones = outcome.visible.zones
     names_by_cause: dict[str, list[str]] = {}
     check = SpotCheck(zones, raise_if_cancelled)
-    for command in commands:
+    for command in outcome.intent.commands:
         written_for_classes = dict.fromkeys(_iter_class_rrsets(command))
         for place in until_cancelled(chain(iter_changed_rrsets(zones, command), written_for_classes)):
             apex, name, type_ = place
-            subzone = _find_subzone(after, apex, name, type_)
+            subzone = _find_subzone(outcome.after, apex, name, type_)
             if subzone is None or apex not in zones or check.is_glue(apex, name, type_, subzone):
                 continue
-            if place in written_for_classes or not _is_deletion(before, zones[apex], name, type_):
+            if place in written_for_classes or not _is_deletion(outcome.before, zones[apex], name, type_):
                 hider = f"the zone {format_name(subzone)}" if subzone in zones else "another zone"
                 cause = f"{hider} hides these records of {format_name(apex)}"
                 names_by_cause.setdefault(cause, []).append(format_name(name))

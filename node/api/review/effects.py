@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterator
 
 from node.api.http.http_types import Identity
+from node.api.review.outcome import Outcome
 from node.state.endpoints import counted_states, dead_published, unhealthy_keys
 from node.state.event_values import format_some
 from node.state.model.token_scopes import whole_zones, zones_of
@@ -34,32 +35,32 @@ def find_effects(state: State, identity: Identity, index: int, kinds: Collection
     return events[::-1]
 
 
-def effect_warnings(state: State, identity: Identity, index: int) -> list[str]:
-    """Return warnings about what the write at ``index`` did to services and ALIAS records, also through host names.
+def effect_warnings(outcome: Outcome) -> list[str]:
+    """Return warnings about what a write did to services and ALIAS records, also through host names.
 
     Writes of records are never refused for that.
     """
     warnings = []
-    for event in find_effects(state, identity, index, _WARNING_EVENTS):
+    for event in find_effects(outcome.after, outcome.identity, outcome.index, _WARNING_EVENTS):
         service = event.data["service"].removesuffix(".")
         if event.kind == "service.down":
             warnings.append(f"{describe_event(event)} now")
         elif event.kind == "service.fail_open_started":
             warnings.append(f"{service} fails open now, and publishes endpoints that are down")
-        elif whole_zones(identity.scopes) is None:
+        elif whole_zones(outcome.identity.scopes) is None:
             warnings.append(f"{service} points to {event.data['endpoint']}: {event_text(event)}")
     return warnings
 
 
-def iter_last_good_warnings(before: State, after: State, identity: Identity, index: int) -> Iterator[str]:
-    """Warn if, by the write at ``index``, ``last_good`` publishes a down or new endpoint in place of a dead one.
+def iter_last_good_warnings(outcome: Outcome) -> Iterator[str]:
+    """Warn if, by a write, ``last_good`` publishes a down or new endpoint in place of a dead one.
 
     For example, the dead primary of a database is drained for the repair, and its replicas get the name.
     """
-    events = find_effects(after, identity, index, ("service.records_changed",))
+    events = find_effects(outcome.after, outcome.identity, outcome.index, ("service.records_changed",))
     for fqdn in until_cancelled(dict.fromkeys(from_text(event.subject) for event in events)):
-        old = before.services.get(fqdn)
-        new = after.services.get(fqdn)
+        old = outcome.before.services.get(fqdn)
+        new = outcome.after.services.get(fqdn)
         if old is None or new is None or new.service.when_down != "last_good":
             continue
         displaced = sorted({*dead_published(old), *old.awaited}.difference(new.published))

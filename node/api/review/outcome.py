@@ -1,0 +1,101 @@
+"""What the rules of the review read."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from itertools import takewhile
+
+from node.api.context import ApiContext
+from node.api.http.http_types import Identity, Request
+from node.api.http.routes import WAIT_MODES
+from node.state.all_kinds import KINDS, read_command
+from node.state.model.command import ChangeZone, Command, Purpose, PutZone, StageImport, steps_of
+from node.state.model.command_types import Put
+from node.state.state import Event, State, ZoneView, iter_events_after
+from node.state.zone_view import update_view
+from node.zone.name import Name
+
+
+class Advice(str):
+    """A text that is no harm, even if the gate of its rule is open."""
+
+    __slots__ = ()
+
+
+@dataclass
+class Intent:
+    """What a client is about to write. This is all that a gate may read."""
+
+    request: Request
+    before: State
+    """The whole State, also for a client that is limited to zones."""
+    commands: Sequence[Command]
+    """The parts of a large change, and then the command with which all take effect."""
+    purpose: Purpose | None = None
+
+    @cached_property
+    def steps(self) -> list[Command]:
+        """The steps of all commands."""
+        return [step for command in self.commands for step in steps_of(command)]
+
+    @cached_property
+    def new_zones(self) -> set[Name]:
+        """The zones that the commands create."""
+        names = set()
+        for step in self.steps:
+            if isinstance(step, PutZone) or (isinstance(step, ChangeZone | StageImport) and step.create):
+                names.add(step.zone)
+            elif isinstance(step, Put) and KINDS[step.kind].is_zone:
+                names.add(read_command(step)[1])
+        return {name for name in names if name not in self.before.zones}
+
+    def has_purpose(self, *kinds: str) -> bool:
+        """Return whether the write has one of these kinds of ``Purpose``."""
+        return self.purpose is not None and self.purpose.kind in kinds
+
+
+@dataclass
+class Outcome:
+    """A write that has been applied, to the cluster or to a copy of its State."""
+
+    context: ApiContext
+    """The context of the client."""
+    intent: Intent
+    after: State
+    """In a preview, this may be the client's view, whose ``whole`` is still the State before the write."""
+    index: int
+    """The log index of the write."""
+    is_preview: bool
+
+    @property
+    def before(self) -> State:
+        """The whole State before the write."""
+        return self.intent.before
+
+    @property
+    def command(self) -> Command:
+        """The command with which the write takes effect."""
+        return self.intent.commands[-1]
+
+    @property
+    def identity(self) -> Identity:
+        """The client."""
+        return self.intent.request.identity
+
+    @cached_property
+    def visible(self) -> State:
+        """What the client may read after the write."""
+        present = self.context.state()
+        if not isinstance(present, ZoneView) or isinstance(self.after, ZoneView):
+            return self.after
+        return update_view(present, self.after) if self.is_preview else present
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the client waits for all servers, and so learns at the end what is still true."""
+        return self.intent.request.query.get("wait") in WAIT_MODES
+
+
+def iter_events_at(state: State, index: int) -> Iterator[Event]:
+    """Yield the events of the write at a log index."""
+    return takewhile(lambda event: event.index == index, iter_events_after(state, index - 1))

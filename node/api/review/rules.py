@@ -1,0 +1,118 @@
+"""The list of rules, and the functions that run it. docs/reference/harmful-writes.md describes the harms."""
+
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
+
+from node.api.http.http_types import Request
+from node.api.review import (
+    check_secrets,
+    effects,
+    hidden_names,
+    internal_zones,
+    lost_names,
+    mail_policies,
+    no_undo,
+    other_servers,
+    pools,
+    pruning,
+    receivers,
+    records,
+    returning_endpoints,
+    rights,
+    services,
+)
+from node.api.review.outcome import Advice, Intent, Outcome
+from node.api_types.plans import WriteFinding, harms_of
+
+
+class ReviewRule(NamedTuple):
+    """One kind of finding."""
+
+    code: str
+    find: Callable[[Outcome], Iterable[str]]
+    gate: Callable[[Intent], bool] | None = None
+    """Whether the write may do this harm. None for a rule that only gives advice."""
+    stops_undo: bool = False
+    """Whether the gate also opens for an undo or a restore, which bring back what was there and are often urgent."""
+
+    def is_open(self, intent: Intent) -> bool:
+        """Return whether the findings about this write are harms."""
+        is_exempt = intent.request.returning is not None and not self.stops_undo
+        return self.gate is not None and not is_exempt and self.gate(intent)
+
+
+RULES = (
+    ReviewRule("names_lost", lost_names.find_lost_names, lost_names.covers_names),
+    ReviewRule(
+        "endpoint_returns",
+        returning_endpoints.iter_returning_endpoint_warnings,
+        returning_endpoints.replaces_service,
+        stops_undo=True,
+    ),
+    ReviewRule("keys_deleted", pruning.iter_deleted_key_warnings, pruning.prunes_signed_zone),
+    ReviewRule("name_server_pruned", pruning.iter_pruned_server_warnings, pruning.prunes_name_server),
+    ReviewRule(
+        "internal_zone_public",
+        internal_zones.iter_internal_zone_warnings,
+        internal_zones.creates_first_private_zone,
+    ),
+    ReviewRule("secret_in_check", check_secrets.iter_secret_warnings, check_secrets.adds_secret),
+    ReviewRule(
+        "mail_policy_doubled", mail_policies.iter_doubled_policy_warnings, mail_policies.may_double_policy
+    ),
+    # Only the first few findings fit into the header, so an outage comes before a risk.
+    ReviewRule("no_undo", no_undo.iter_no_undo_warnings),
+    ReviewRule("record_hidden", hidden_names.iter_hidden_name_warnings),
+    ReviewRule("rights_too_wide", rights.iter_rights_warnings),
+    ReviewRule("receiver_filter", receivers.iter_receiver_warnings),
+    ReviewRule("record_adjusted", records.iter_adjustment_warnings),
+    ReviewRule("service_note", services.iter_service_warnings),
+    ReviewRule("drill", services.iter_drill_warnings),
+    ReviewRule("probe_load", services.iter_load_warnings),
+    ReviewRule("replacing", services.iter_replacement_warnings),
+    ReviewRule("push_behind", other_servers.iter_push_warnings),
+    ReviewRule("empty_name_elsewhere", other_servers.iter_wildcard_warnings),
+    ReviewRule("service_affected", effects.effect_warnings),
+    ReviewRule("last_good", effects.iter_last_good_warnings),
+    ReviewRule("drained_fallback", pools.iter_fallback_warnings),
+    ReviewRule("pool_risk", pools.iter_pool_warnings),
+    ReviewRule("zone_check", records.iter_check_warnings),
+)
+_GATED_RULES = tuple(rule for rule in RULES if rule.gate is not None)
+
+
+def may_harm(intent: Intent) -> bool:
+    """Return whether a write must be tried before it is proposed."""
+    return any(rule.is_open(intent) for rule in _GATED_RULES)
+
+
+def review(outcome: Outcome, rules: Iterable[ReviewRule] = RULES) -> list[WriteFinding]:
+    """Return the findings about a write."""
+    findings: list[WriteFinding] = []
+    for rule in rules:
+        if texts := list(rule.find(outcome)):
+            is_open = rule.is_open(outcome.intent)
+            findings += (
+                WriteFinding(rule.code, str(text), is_open and not isinstance(text, Advice)) for text in texts
+            )
+    return findings
+
+
+def find_harms(outcome: Outcome) -> list[WriteFinding]:
+    """Return only the harms of a write."""
+    return [finding for finding in review(outcome, _GATED_RULES) if finding.is_harm]
+
+
+def report_findings(outcome: Outcome) -> list[WriteFinding]:
+    """Review a write, add the findings to the warnings of its request, and return them."""
+    findings = review(outcome)
+    request = outcome.intent.request
+    request.warnings += (finding.text for finding in findings)
+    request.harms += harms_of(findings)
+    return findings
+
+
+def sort_warnings(request: Request) -> list[str]:
+    """Return each warning of a request once. Harms and a missing undo come first, as only the first few are shown."""
+    final = [warning for warning in request.warnings if warning.startswith(no_undo.NO_UNDO)]
+    return list(dict.fromkeys((*final, *request.harms, *request.warnings)))

@@ -116,7 +116,7 @@ def test_refused_dry_run_is_reported_after_a_dropped_connection(qdns: Qdns, serv
     path = "PUT /v1/zones/example.com"
     first = serve({path: {"drop": True}})
     second = serve({path: problem(403, "forbidden", "you may not create this zone")})
-    result = qdns("zone", "create", "example.com", "--api", f"{first.url},{second.url}")
+    result = qdns("zone", "create", "example.com", "--dry-run", "--api", f"{first.url},{second.url}")
     assert "you may not create this zone" in result.err
     assert len(first.writes) == 1
     assert len(second.writes) == 1

@@ -72,7 +72,7 @@ def test_other_warnings_do_not_hide_it(
     run_commands("zone create shop.test --ns ns.example.net")
     creation = cluster.state.index
     others = [f"other warning {number}" for number in range(WARNINGS_MAX)]
-    monkeypatch.setattr(audit_routes, "iter_failback_warnings", lambda *_: others)
+    monkeypatch.setattr(audit_routes, "_iter_failback_warnings", lambda *_: others)
     monkeypatch.setattr(audit, "ENTRY_BYTES_MAX", 200)
 
     page = Api(cluster).get(f"/undo/{creation}").text.lower()

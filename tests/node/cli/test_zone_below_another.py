@@ -35,7 +35,7 @@ def test_without_a_terminal_yes_is_needed(run_commands: RunCommands, cluster: Fa
     refused, dry_run = run_commands(CREATE, f"{CREATE} --dry-run")
     assert refused.code == ExitCode.USAGE
     assert dry_run.code == ExitCode.DIFFERENT
-    assert "add --yes" in refused.err
+    assert "add --accept-loss" in refused.err
     assert wiki_resolves(cluster)
 
     created, repeated = run_commands(f"{CREATE} --yes", CREATE)
@@ -44,14 +44,14 @@ def test_without_a_terminal_yes_is_needed(run_commands: RunCommands, cluster: Fa
     assert "already exists" in repeated.err
 
 
-@pytest.mark.parametrize("typed", ["team.example.org", "no"])
-def test_a_terminal_asks_for_the_name(
-    run_commands: RunCommands, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, typed: str
+@pytest.mark.parametrize("agrees", [True, False])
+def test_a_terminal_asks(
+    run_commands: RunCommands, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, agrees: bool
 ) -> None:
     monkeypatch.setattr("sys.stdin.isatty", lambda: True)
-    monkeypatch.setattr("click.prompt", lambda *_, **__: typed)
+    monkeypatch.setattr("click.confirm", lambda *_, **__: agrees)
     assert run_commands(CREATE)[0].err.count(LOST) == 1
-    assert (TEAM in cluster.state.zones) is (typed != "no")
+    assert (TEAM in cluster.state.zones) is agrees
 
 
 def test_the_advice_keeps_the_names(run_commands: RunCommands, cluster: FakeCluster) -> None:

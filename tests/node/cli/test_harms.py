@@ -1,0 +1,125 @@
+"""How ``qdns`` asks about the harms of a write, with and without a terminal."""
+
+from pathlib import Path
+
+import pytest
+
+from node.api.dispatch import WARNINGS_MAX
+from node.cli.errors import ExitCode
+from node.state.model.command import ChangeZone
+from node.state.model.command_types import PutRRset
+from node.zone.name import from_text
+from node.zone.rrset import A, make_rrset
+from tests.support.api.fake_cluster import ZONE, FakeCluster
+from tests.support.cli.results import RunCommands
+
+TEAM = from_text("team.example.org")
+CREATE = "zone create team.example.org --ns ns.example.net"
+STRICT = pytest.mark.parametrize(
+    "command", ["apply -f dns.toml", "zone import team.example.org team.zone", "import team.zone"]
+)
+
+
+def add_address(cluster: FakeCluster, name: str) -> None:
+    cluster.do(ChangeZone(ZONE, (PutRRset(make_rrset(from_text(name), A, 60, [bytes([192, 0, 2, 1])])),)))
+
+
+def zone_table(name: str) -> str:
+    return f'[[zones]]\nname = "{name}"\nnameservers = ["ns.example.net"]\n'
+
+
+@pytest.fixture(autouse=True)
+def _hidden_name(cluster: FakeCluster, fixed_environment: None) -> None:
+    add_address(cluster, "wiki.team.example.org")
+    Path("dns.toml").write_text(zone_table("team.example.org"))
+    Path("team.zone").write_text(
+        "$ORIGIN team.example.org.\n@ 60 SOA ns.example.net. host 1 3600 600 604800 60\n@ 60 NS ns.example.net.\n"
+    )
+
+
+@pytest.fixture(name="questions")
+def _questions(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Give the command a terminal at which the user answers yes, and return the questions."""
+    questions: list[str] = []
+
+    def agree(question: str, **_options: object) -> bool:
+        questions.append(question)
+        return True
+
+    monkeypatch.setattr("sys.stdin.isatty", lambda: True)
+    monkeypatch.setattr("click.confirm", agree)
+    return questions
+
+
+@STRICT
+def test_yes_of_a_pipeline_accepts_no_harm(
+    cluster: FakeCluster, run_commands: RunCommands, questions: list[str], command: str
+) -> None:
+    (result,) = run_commands(f"{command} --yes")
+    assert result.code == ExitCode.USAGE
+    assert result.err.count("wiki.team.example.org") == 1
+    assert "add --accept-loss" in result.err
+    assert questions == []
+    assert TEAM not in cluster.state.zones
+
+
+@STRICT
+def test_accept_loss_does(cluster: FakeCluster, run_commands: RunCommands, command: str) -> None:
+    (result,) = run_commands(f"{command} --yes --accept-loss")
+    assert "wiki.team.example.org" in result.err
+    assert TEAM in cluster.state.zones
+
+
+@STRICT
+def test_terminal_asks_once(
+    cluster: FakeCluster, run_commands: RunCommands, questions: list[str], command: str
+) -> None:
+    (result,) = run_commands(command)
+    assert result.err.count("wiki.team.example.org") == 1
+    assert len(questions) == 1
+    assert TEAM in cluster.state.zones
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "plan -f dns.toml",
+        f"{CREATE} --dry-run",
+        "zone diff team.example.org team.zone",
+        "import team.zone --dry-run",
+    ],
+)
+def test_preview_says_that_the_change_needs_consent(run_commands: RunCommands, command: str) -> None:
+    (result,) = run_commands(command)
+    assert result.code == ExitCode.DIFFERENT
+    assert "--accept-loss" in result.out
+
+
+def test_question_shows_more_harms_than_a_header_holds(
+    cluster: FakeCluster, run_commands: RunCommands, questions: list[str]
+) -> None:
+    zones = [f"z{number}.example.org" for number in range(WARNINGS_MAX + 2)]
+    for zone in zones:
+        add_address(cluster, f"wiki.{zone}")
+    Path("dns.toml").write_text("".join(map(zone_table, zones)))
+    (result,) = run_commands("apply -f dns.toml")
+    assert [zone for zone in zones if f"wiki.{zone}" not in result.err] == []
+    assert len(questions) == 1
+
+
+@pytest.mark.parametrize("command", [CREATE, "zone import team.example.org team.zone"])
+def test_yes_counts_only_for_the_harms_that_were_shown(
+    cluster: FakeCluster, run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    answers = iter([True, False])
+
+    def answer_while_a_colleague_writes(_question: str, **_options: object) -> bool:
+        add_address(cluster, "chat.team.example.org")
+        return next(answers)
+
+    monkeypatch.setattr("sys.stdin.isatty", lambda: True)
+    monkeypatch.setattr("click.confirm", answer_while_a_colleague_writes)
+    (result,) = run_commands(command)
+    assert result.code == ExitCode.USAGE
+    assert "chat.team.example.org" in result.err
+    assert TEAM not in cluster.state.zones

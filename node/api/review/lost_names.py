@@ -122,7 +122,8 @@ def _iter_parent_warnings(visible: State, before: State, after: State, index: in
 
         # A dry run and a committed write share these warnings, so their advice must fit both.
         place = f"{format_name(name)} in {format_name(new.name)}"
-        if CNAME in lost_types and new.get(name, NS):
+        # From format 5 on, a CNAME or DS beside a zone that stays is gone only if the client has deleted it.
+        if after.format < 5 and CNAME in lost_types and new.get(name, NS):
             yield f"the CNAME of {place} is deleted, because the delegation of that zone takes its place"
         others = other_name_servers(before, old, name, nodes)
         if not others:
@@ -139,7 +140,7 @@ def _iter_parent_warnings(visible: State, before: State, after: State, index: in
                 f"the DS of {place} is deleted too; if the zone is signed at {servers}, "
                 "add the DS again after the deletion"
             )
-        elif name not in before.signing:  # to stop signing is to ask for this deletion
+        elif after.format < 5 and name not in before.signing:  # to stop signing is to ask for this deletion
             yield (
                 f"the DS of {place} is deleted to make way for that of the cluster's key; "
                 f"to keep it, leave the zone unsigned here while it is delegated to {servers}"

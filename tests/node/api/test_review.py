@@ -268,6 +268,8 @@ def test_endpoint_that_the_other_service_had_already_does_not_return(api: Api) -
 
 
 def test_undo_of_a_rename_is_refused_too(api: Api) -> None:
+    for target in api.cluster.state.targets:  # otherwise the undo would leave the new service alone
+        api.call("DELETE", f"/v1/push/{target}").raise_for_status()
     index = rename(api).json()["index"]
     api.put("/v1/services/store.example.org/endpoints/192.0.2.10/drain", json={}).raise_for_status()
     assert harms_of(api.get(f"/v1/audit/{index}/undo")) == ["endpoint_returns"]

@@ -23,7 +23,7 @@ from node.dashboard import record_fields
 from node.dashboard.badges import Badge
 from node.dashboard.layout import form, page, redirect_after
 from node.dashboard.paging import PAGE_ROWS, read_page
-from node.dashboard.preview import propose_or_preview
+from node.dashboard.preview import propose_or_preview, with_accepted_loss
 from node.dashboard.record_edits import RecordLookup, ZoneEdit, record_key
 from node.dashboard.record_fields import (
     field_values,
@@ -230,7 +230,7 @@ def post_record(context: ApiContext, request: Request) -> Reply:
     if action == "save":
         return _save(state, zone, request)
     if action == "delete":
-        return _delete(state, zone, request)
+        return _delete(context, state, zone, request)
     if action in ("delete-selected", "set-ttl"):
         return _change_selected(context, state, zone, request)
     raise Problem("bad_request", f"{action!r} is none of save, delete, delete-selected, set-ttl")
@@ -277,13 +277,14 @@ def _describe_sharing(others: RRset | None, new: RRset) -> str:
     return f" All {type_to_text(new.type)} records with this name now have the same TTL."
 
 
-def _delete(state: State, zone: Zone, request: Request) -> Proposal:
+def _delete(context: ApiContext, state: State, zone: Zone, request: Request) -> Proposal:
     lookup = RecordLookup(state, zone, request.form.get("record", ""))
     edit = ZoneEdit(state, zone)
     record = lookup.require_unchanged("" if lookup.record is None else "Delete it again if you still want to.")
     edit.remove(record)
     message = f"Deleted the {type_to_text(record.rrset.type)} record for {format_name(record.rrset.name)}."
-    return redirect_after(_proposal(edit), _address(zone, _read_view(request)), message)
+    proposal = with_accepted_loss(context, request, _proposal(edit), has_preview=False)
+    return redirect_after(proposal, _address(zone, _read_view(request)), message)
 
 
 def _change_selected(context: ApiContext, state: State, zone: Zone, request: Request) -> Proposal | Response:
@@ -302,6 +303,7 @@ def _change_selected(context: ApiContext, state: State, zone: Zone, request: Req
         message = f"{count} deleted."
         for record in records:
             edit.remove(record)
+        proposal = with_accepted_loss(context, request, _proposal(edit), has_preview=True)
     else:
         ttl = read_seconds(request.form, "new_ttl")
         if ttl is None:
@@ -310,6 +312,7 @@ def _change_selected(context: ApiContext, state: State, zone: Zone, request: Req
         message = f"TTL set to {write_seconds(ttl)}."
         for record in records:
             edit.set_ttl(record, ttl)
+        proposal = _proposal(edit)
         rrsets = {record.rrset for record in records}
         unselected = sum(len(rrset.rdatas) + len(rrset.disabled_rdatas) for rrset in rrsets) - len(records)
         if unselected:
@@ -318,7 +321,7 @@ def _change_selected(context: ApiContext, state: State, zone: Zone, request: Req
     return propose_or_preview(
         context,
         request,
-        _proposal(edit),
+        proposal,
         part="zones",
         title=title,
         notes=notes,

@@ -13,7 +13,7 @@ from node.api.v1 import zone_files
 from node.api.v1.zones import delete_zone, put_zone
 from node.api_types.builders.zones import zone_row
 from node.dashboard.layout import form, page, redirect_after
-from node.dashboard.preview import call_api, propose_or_preview
+from node.dashboard.preview import call_api, propose_or_preview, with_accepted_loss
 from node.dashboard.record_fields import read_seconds
 from node.dashboard.zone_import import import_file
 from node.dashboard.zones import render_zone_page, zone_path
@@ -116,6 +116,7 @@ def post_zone_settings(context: ApiContext, request: Request) -> Reply:
 def _delete(context: ApiContext, request: Request, zone: Zone) -> Reply:
     name = format_name(zone.name)
     proposal = call_api(delete_zone, context, request, {"zone": name})
+    proposal = with_accepted_loss(context, request, proposal, has_preview=True)
     records = pluralize(count_records(context.state(), zone), "record")
     return propose_or_preview(
         context,

@@ -184,7 +184,8 @@ def _iter_warnings(
         # A wildcard further up may have answered for these two, although the zone has neither.
         candidates |= {cut: cut, Name(b"\x01*" + cut): cut}
         location = locate(new, cut, ANY)
-        if location.status is NameStatus.CUT:
+        # Glue does not help in a zone of the cluster: resolvers prefer that zone's answer, even if it has no address.
+        if location.status is NameStatus.CUT and cut not in after:
             servers = location.node.get(NS)
             assert servers is not None
             glue.update(targets_of(servers))

@@ -134,7 +134,9 @@ def test_octodns_creates_fills_and_empties_a_zone_and_a_subzone(nodes: Nodes, tm
     """octoDNS has no command that deletes a zone, so the test sends that request of the PowerDNS API itself."""
     config = titled(ROOT / "docs" / "guides" / "octodns.md", "octodns.yaml").partition("zones:\n")[0]
     config = config.replace("https", "http").replace("192.0.2.1", Lab.address(1))
-    zones = "".join(f"  {zone}: {{sources: [config], targets: [cluster]}}\n" for zone in ("shop.test.", "lab.shop.test."))
+    zones = "".join(
+        f"  {zone}: {{sources: [config], targets: [cluster]}}\n" for zone in ("shop.test.", "lab.shop.test.")
+    )
     (tmp_path / "config").write_text(f"{config}zones:\n{zones}")
     (tmp_path / "zones").mkdir()
 
@@ -142,7 +144,9 @@ def test_octodns_creates_fills_and_empties_a_zone_and_a_subzone(nodes: Nodes, tm
         servers = "'': {type: NS, value: ns1.shop.test.}\n"
         (tmp_path / "zones" / "shop.test.yaml").write_text(servers + parent)
         (tmp_path / "zones" / "lab.shop.test.yaml").write_text(servers + subzone)
-        return user_shell(tmp_path)(f"QDNS_TOKEN={API_TOKEN} octodns-sync --config-file config --doit 2>&1 || true")
+        return user_shell(tmp_path)(
+            f"QDNS_TOKEN={API_TOKEN} octodns-sync --config-file config --doit 2>&1 || true"
+        )
 
     server = f"ns1: {{type: A, value: {Lab.address(1)}}}\n"
     www = "www: {type: A, value: 192.0.2.1}\n"

@@ -83,6 +83,7 @@ fuzz:  ## send random packets, then give random input to every test that uses hy
 	$(PYTHON) scripts/fuzz.py
 	$(PYTHON) -m pytest -q -n $(WORKERS) -m hypothesis --hypothesis-profile fuzz --timeout 0 $(PYTEST_ARGS)
 	QDNS_UNDO_SEEDS=0-299 $(PYTHON) -m pytest -q -n $(WORKERS) tests/node/api/test_undo_generated.py $(PYTEST_ARGS)
+	QDNS_LOSS_SEEDS=0-299 $(PYTHON) -m pytest -q -n $(WORKERS) tests/node/api/test_losses_generated.py $(PYTEST_ARGS)
 	QDNS_ODD_SEEDS=0-29 $(PYTHON) -m pytest -q -n $(WORKERS) tests/node/api/test_odd_values.py $(PYTEST_ARGS)
 
 openapi:  ## test the API with requests generated from its OpenAPI description

@@ -44,7 +44,8 @@ def get_zone_dnssec(context: ApiContext, request: Request) -> Response:
     may_sign = allows(request.identity.scopes, Need("records:write", zone.name))
     signing = state.signing.get(zone.name)
     row = signing_row(state, zone.name, replica_warnings(context.cluster.status())) if signing else None
-    parent = zone_for_ds(state, zone.name)
+    # If resolvers ask a parent elsewhere, the operator must change the DS there.
+    parent = None if signing and signing.outside_ds_tags else zone_for_ds(state, zone.name)
     parent_name = format_name(parent.name) if parent else ""
     return render_zone_page(
         "dnssec.html.j2",

@@ -2,12 +2,11 @@
 
 from collections.abc import Collection, Iterator
 
-from node.api.http.http_types import Identity
 from node.api.review.outcome import Outcome
 from node.state.endpoints import counted_states, dead_published, unhealthy_keys
 from node.state.event_values import format_some
-from node.state.model.token_scopes import whole_zones, zones_of
-from node.state.state import Event, State
+from node.state.model.token_scopes import whole_zones
+from node.state.state import Event
 from node.state.texts.events import event_text
 from node.state.texts.sentences import describe_event
 from node.util.cancellation import until_cancelled
@@ -16,23 +15,15 @@ from node.zone.name import format_name, from_text, to_text
 _WARNING_EVENTS = ("endpoint.unresolved", "service.down", "service.fail_open_started")
 
 
-def find_effects(state: State, identity: Identity, index: int, kinds: Collection[str]) -> list[Event]:
-    """Return the events of these kinds that the write at ``index`` has caused, in their order.
+def _find_effects(outcome: Outcome, kinds: Collection[str]) -> list[Event]:
+    """Return the events of these kinds that a write has caused.
 
     A client that is limited to zones must not learn who else points at its names, so it hears only of services that it
     may read.
     """
-    events = []
-    for number in reversed(range(state.events_next)):
-        event = state.events.get(number)
-        if event is None or event.index < index:
-            break
-        if event.index != index or event.kind not in kinds:
-            continue
-        readable = zones_of(identity.scopes, "read")
-        if readable is None or event.zone in map(to_text, readable):
-            events.append(event)
-    return events[::-1]
+    events = [event for event in outcome.events if event.kind in kinds]
+    readable = outcome.identity.readable_zones if events else None
+    return [event for event in events if readable is None or event.zone in map(to_text, readable)]
 
 
 def effect_warnings(outcome: Outcome) -> list[str]:
@@ -41,7 +32,7 @@ def effect_warnings(outcome: Outcome) -> list[str]:
     Writes of records are never refused for that.
     """
     warnings = []
-    for event in find_effects(outcome.after, outcome.identity, outcome.index, _WARNING_EVENTS):
+    for event in _find_effects(outcome, _WARNING_EVENTS):
         service = event.data["service"].removesuffix(".")
         if event.kind == "service.down":
             warnings.append(f"{describe_event(event)} now")
@@ -57,7 +48,7 @@ def iter_last_good_warnings(outcome: Outcome) -> Iterator[str]:
 
     For example, the dead primary of a database is drained for the repair, and its replicas get the name.
     """
-    events = find_effects(outcome.after, outcome.identity, outcome.index, ("service.records_changed",))
+    events = _find_effects(outcome, ("service.records_changed",))
     for fqdn in until_cancelled(dict.fromkeys(from_text(event.subject) for event in events)):
         old = outcome.before.services.get(fqdn)
         new = outcome.after.services.get(fqdn)

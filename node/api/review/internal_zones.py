@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from ipaddress import ip_address
 
 from node.api.context import ApiContext
-from node.api.review.outcome import Intent, Outcome, iter_events_at
+from node.api.review.outcome import Intent, Outcome
 from node.api.waiting.nodes import find_dns_addresses
 from node.state.event_values import format_some
 from node.state.name_servers import is_internal
@@ -33,8 +33,7 @@ def iter_internal_zone_warnings(outcome: Outcome) -> Iterator[str]:
     context = outcome.context
     if context.has_zone_view:  # it must not learn the addresses of the nodes, and cannot change them
         return
-    events = iter_events_at(outcome.after, outcome.index)
-    zones = (from_text(event.subject) for event in events if event.kind in _NEW_ZONE_EVENTS)
+    zones = (from_text(event.subject) for event in outcome.events if event.kind in _NEW_ZONE_EVENTS)
     internal = sorted({format_name(zone) for zone in zones if is_internal(zone)})
     if internal and (addresses := _find_public_addresses(context)):
         yield (

@@ -12,14 +12,14 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import partial
 from itertools import islice
 
-from node.api.review.outcome import Advice, Intent, Outcome, iter_events_at
+from node.api.review.outcome import Advice, Intent, Outcome
 from node.api.review.records import iter_changed_rrsets, iter_written_rrsets
 from node.dns.lookup import zone_for
 from node.dns.tree_walk import NameStatus, locate, targets_of
 from node.state.event_values import format_some
 from node.state.model.command import ChangeZone, Command, StageImport
 from node.state.name_servers import node_addresses, other_name_servers
-from node.state.state import State, ZoneView, zone_above
+from node.state.state import Event, State, ZoneView, zone_above
 from node.util.cancellation import require_thread, until_cancelled
 from node.util.text import pluralize
 from node.zone.name import ROOT, Name, format_name, from_text, iter_ancestors
@@ -70,33 +70,27 @@ def _iter_written_cuts(intent: Intent) -> Iterator[Name]:
                     yield rrset.name
 
 
-def find_lost_names(outcome: Outcome) -> list[str]:
-    """Return the warnings about the names that a write takes out of DNS without naming them."""
-    return describe_lost_names(
-        outcome.visible, outcome.before, outcome.after, outcome.intent.commands, outcome.index
-    )
-
-
-def describe_lost_names(
-    visible: State, before: State, after: State, commands: Iterable[Command], index: int
-) -> list[str]:
-    """Return the warnings about commands that took effect at a log index, for the client that sees ``visible``."""
+def describe_lost_names(outcome: Outcome) -> list[str]:
+    """Return the warnings about the names and records that a write takes out of DNS without naming them."""
+    visible = outcome.visible
+    before = outcome.before
+    after = outcome.after
     cuts_by_zone: dict[Name, Cuts] = {}
-    for apex, cut, template in _iter_new_cuts(before.whole, after, commands, index):
+    for apex, cut, template in _iter_new_cuts(before, after, outcome.intent.commands, outcome.events):
         if apex in visible.zones and apex in after.zones:
             cuts_by_zone.setdefault(apex, {}).setdefault(cut, template)
 
-    warnings = list(_iter_parent_warnings(visible, before.whole, after, index))
+    warnings = list(_iter_parent_warnings(visible, before, after, outcome.events))
     for apex, cuts in cuts_by_zone.items():
-        warnings += _iter_warnings(before.whole.zones, after.zones, apex, cuts)
+        warnings += _iter_warnings(before.zones, after.zones, apex, cuts)
     return warnings
 
 
-def _find_affected_zones(before: State, after: State, index: int) -> set[Name]:
-    """Return the zones whose delegation the cluster may have changed at a log index, and perhaps a few more."""
+def _find_affected_zones(before: State, events: Iterable[Event]) -> set[Name]:
+    """Return the zones whose delegation the cluster may have changed with these events, and perhaps a few more."""
     zones: set[Name] = set()
     parents: set[Name] = set()
-    for event in iter_events_at(after, index):
+    for event in events:
         if event.kind in _ZONE_TEXTS:
             zones.add(from_text(event.subject))
         elif event.kind in ("zone.deleted", "dnssec.step_changed"):  # both also delegate the zones below
@@ -106,11 +100,11 @@ def _find_affected_zones(before: State, after: State, index: int) -> set[Name]:
     return zones
 
 
-def _iter_parent_warnings(visible: State, before: State, after: State, index: int) -> Iterator[str]:
+def _iter_parent_warnings(
+    visible: State, before: State, after: State, events: Iterable[Event]
+) -> Iterator[str]:
     """Yield the warnings about records that a zone loses because a subzone is delegated, signed or deleted."""
-    # A tenant must not be able to test guesses at the private addresses of the nodes.
-    nodes = () if isinstance(visible, ZoneView) else node_addresses(before).values()
-    for name in until_cancelled(sorted(_find_affected_zones(before, after, index))):
+    for name in until_cancelled(sorted(_find_affected_zones(before, events))):
         new = zone_above(after, name)
         if new is None or new.name not in visible.zones:
             continue
@@ -125,6 +119,8 @@ def _iter_parent_warnings(visible: State, before: State, after: State, index: in
         # From format 5 on, a CNAME or DS beside a zone that stays is gone only if the client has deleted it.
         if after.format < 5 and CNAME in lost_types and new.get(name, NS):
             yield f"the CNAME of {place} is deleted, because the delegation of that zone takes its place"
+        # A tenant must not be able to test guesses at the private addresses of the nodes.
+        nodes = () if isinstance(visible, ZoneView) else node_addresses(before).values()
         others = other_name_servers(before, old, name, nodes)
         if not others:
             continue
@@ -148,10 +144,10 @@ def _iter_parent_warnings(visible: State, before: State, after: State, index: in
 
 
 def _iter_new_cuts(
-    before: State, after: State, commands: Iterable[Command], index: int
+    before: State, after: State, commands: Iterable[Command], events: Iterable[Event]
 ) -> Iterator[tuple[Name, Name, str]]:
     """Yield the zone that answered for each new cut so far, and the cut's name and warning. New zones come first."""
-    for event in iter_events_at(after, index):
+    for event in events:
         if event.kind in _ZONE_TEXTS:
             cut = from_text(event.subject)
             above = zone_for(before.zones, cut, ANY)

@@ -1,7 +1,7 @@
 """What the rules of the review read."""
 
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import takewhile
 
@@ -32,22 +32,20 @@ class Intent:
     commands: Sequence[Command]
     """The parts of a large change, and then the command with which all take effect."""
     purpose: Purpose | None = None
+    steps: list[Command] = field(init=False)
+    """The steps of all commands."""
+    new_zones: set[Name] = field(init=False)
+    """The zones that the commands create."""
 
-    @cached_property
-    def steps(self) -> list[Command]:
-        """The steps of all commands."""
-        return [step for command in self.commands for step in steps_of(command)]
-
-    @cached_property
-    def new_zones(self) -> set[Name]:
-        """The zones that the commands create."""
+    def __post_init__(self) -> None:
+        self.steps = [step for command in self.commands for step in steps_of(command)]
         names = set()
         for step in self.steps:
             if isinstance(step, PutZone) or (isinstance(step, ChangeZone | StageImport) and step.create):
                 names.add(step.zone)
             elif isinstance(step, Put) and KINDS[step.kind].is_zone:
                 names.add(read_command(step)[1])
-        return {name for name in names if name not in self.before.zones}
+        self.new_zones = {name for name in names if name not in self.before.zones}
 
     def has_purpose(self, *kinds: str) -> bool:
         """Return whether the write has one of these kinds of ``Purpose``."""
@@ -66,6 +64,12 @@ class Outcome:
     index: int
     """The log index of the write."""
     is_preview: bool
+    events: list[Event] = field(init=False)
+    """The events of the write."""
+
+    def __post_init__(self) -> None:
+        later = iter_events_after(self.after, self.index - 1)
+        self.events = list(takewhile(lambda event: event.index == self.index, later))
 
     @property
     def before(self) -> State:
@@ -94,8 +98,3 @@ class Outcome:
     def is_waiting(self) -> bool:
         """Whether the client waits for all servers, and so learns at the end what is still true."""
         return self.intent.request.query.get("wait") in WAIT_MODES
-
-
-def iter_events_at(state: State, index: int) -> Iterator[Event]:
-    """Yield the events of the write at a log index."""
-    return takewhile(lambda event: event.index == index, iter_events_after(state, index - 1))

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from node.api.context import ApiContext
-from node.api.review.outcome import Outcome, iter_events_at
+from node.api.review.outcome import Outcome
 from node.cluster.address_rights import AddressRights
 from node.cluster.cluster_tables import read_grants
 from node.state.event_values import format_some
@@ -16,7 +16,7 @@ def iter_rights_warnings(outcome: Outcome) -> Iterator[str]:
     """Warn of the tokens, users and TSIG keys that a write has allowed to change name servers."""
     if outcome.identity.is_limited:  # single sign-on sets a user's scopes in that user's own request
         return
-    for event in iter_events_at(outcome.after, outcome.index):
+    for event in outcome.events:
         if rights := _read_given_rights(outcome.context, outcome.after, event):
             yield from _iter_name_server_warnings(outcome.context, outcome.after, event.subject, rights)
 

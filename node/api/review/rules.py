@@ -42,7 +42,7 @@ class ReviewRule(NamedTuple):
 
 
 RULES = (
-    ReviewRule("names_lost", lost_names.find_lost_names, lost_names.covers_names),
+    ReviewRule("names_lost", lost_names.describe_lost_names, lost_names.covers_names),
     ReviewRule(
         "endpoint_returns",
         returning_endpoints.iter_returning_endpoint_warnings,

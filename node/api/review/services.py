@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from node.api.review.outcome import Outcome, iter_events_at
+from node.api.review.outcome import Outcome
 from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.health.fail_open import write_fail_open
 from node.health.terms import PUBLISHED_UNCHECKED
@@ -63,7 +63,7 @@ def iter_service_warnings(outcome: Outcome) -> Iterator[str]:
 
     unchecked = []
     drained = []
-    for event in iter_events_at(state, outcome.index):
+    for event in outcome.events:
         service = event.data.get("service", "")
         if service not in services:
             continue

@@ -138,7 +138,7 @@ def change(world: World, numbers: random.Random) -> bool:
         body = {"ttl": numbers.choice([30, 300]), "rdatas": [RECORDS[type_]]}
         if type_ == "TXT":
             body["rdatas"] = [f'"{numbers.random()}"']
-        done = world.nodes.api("PUT", node, path, json=body)
+        done = world.nodes.api("PUT", node, f"{path}?accept_loss=true", json=body)  # a cut may hide names
     assert done.ok or done.status_code == 404 or re.search("CNAME beside|DS without", done.text), done.text
     return done.ok
 

@@ -53,7 +53,7 @@ def warnings_of(response: httpx.Response) -> str:
 def losses_of(cluster: FakeCluster, command: Command) -> list[str]:
     before = cluster.state
     assert isinstance(cluster.do(command), Accepted)
-    return describe_lost_names(cluster.state, before, cluster.state, [command], cluster.state.index)
+    return describe_lost_names(make_outcome(before, cluster.state, command))
 
 
 def limited_client(api: Api, *zones: str) -> dict[str, str]:
@@ -152,7 +152,7 @@ def test_many_names_are_counted_up_to_a_limit(cluster: FakeCluster, monkeypatch:
 
     monkeypatch.setattr(lost_names, "CHECKED_NAMES_MAX", 5)
     after = cluster.state
-    warnings = describe_lost_names(after, before, after, [], after.index)
+    warnings = describe_lost_names(make_outcome(before, after))
     assert warnings[-1] == "more names in example.org may stop resolving: only 5 were checked"
 
 
@@ -286,7 +286,7 @@ def test_only_readable_names_are_listed(cluster: FakeCluster) -> None:
     after = cluster.state
     for readable, count in (({TEAM}, 0), ({TEAM, ZONE}, 1)):
         view = update_view(ZoneView(readable=frozenset(readable)), after)
-        assert len(describe_lost_names(view, before, after, [], after.index)) == count
+        assert len(describe_lost_names(make_outcome(before, after, visible=view))) == count
 
 
 @pytest.mark.parametrize("fields", [{"nameservers": "ns.example.net"}, {"file": "@ NS ns.example.net."}])

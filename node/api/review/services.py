@@ -75,7 +75,8 @@ def iter_service_warnings(outcome: Outcome) -> Iterator[str]:
         elif event.kind == "endpoint.drained" and "site" in event.data:
             drained.append(f"{service.removesuffix('.')}/{event.data['endpoint']}")
 
-    if unchecked:
+    # A restore probes its endpoints before it commits, but its trial does not.
+    if unchecked and not (outcome.is_preview and outcome.intent.has_purpose("restore")):
         yield f"{format_some(list(dict.fromkeys(unchecked)))}: {PUBLISHED_UNCHECKED}"
     if drained:
         yield f"{format_some(drained)}: drained, because the site is drained"

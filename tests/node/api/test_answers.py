@@ -215,7 +215,7 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("POST", "/v1/push/{name}/resume", {}),
     ("PUT", "/v1/zones/{zone}/file?dry_run=true", {"content": "b 60 IN A 192.0.2.1\n"}),
     ("PUT", "/v1/zones/{zone}/file", {"content": "b 60 IN A 192.0.2.1\n"}),
-    ("PUT", "/v1/zone-files", {"content": '{"zone": "b.example.org", "file": "@ NS ns1"}'}),
+    ("PUT", "/v1/zone-files?accept_loss=true", {"content": '{"zone": "b.example.org", "file": "@ NS ns1"}'}),
     ("POST", "/v1/plan", {"content": encode(DesiredState(SEED.zones, SEED.services, ()))}),
     ("POST", "/v1/apply", {"content": encode(DesiredState(SEED.zones, SEED.services, ()))}),
     ("POST", "/v1/apply", {"content": encode(DesiredState(SEED.zones, SEED.services, ()))}),

@@ -76,7 +76,7 @@ def test_secrets_stay_hidden(api: Api) -> None:
     service = {"endpoints": ["192.0.2.1"], "zone": "example.org"}
     for password in ("hunter1", "hunter2"):
         check = {"url": "http://{}:80", "headers": {"Authorization": password}}
-        index = put(api, "/v1/services/secret.example.org", healthcheck=check, **service)
+        index = put(api, "/v1/services/secret.example.org?accept_loss=true", healthcheck=check, **service)
     shown = api.get("/v1/audit").text + api.get(f"/v1/audit/{index}/undo").text + api.get("/audit").text
     assert "secret.example.org" in shown
     assert "hunter" not in shown

@@ -535,6 +535,10 @@ def restore_warnings(api: Api, saved: ZoneBackup, query: str = "") -> str:
     return response.raise_for_status().headers.get("Qdns-Warning", "")
 
 
+def test_dry_run_does_not_call_endpoints_unchecked_that_the_restore_probes(api: Api) -> None:
+    assert "unchecked" not in restore_warnings(api, back_up(api), "?dry_run=true")
+
+
 @pytest.mark.parametrize("query", ["", "?dry_run=true"])
 def test_outdated_delegation_gets_a_warning(api: Api, query: str) -> None:
     sign(api.cluster)

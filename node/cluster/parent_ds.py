@@ -27,16 +27,21 @@ RESOLVER_TTL_S = 86_400
 """The TTL that is assumed for DS records from a resolver, which does not show the original one."""
 
 
-class DsUnknown(Exception):
-    """The servers do not answer, or they disagree; the message says which."""
-
-
 @dataclass(frozen=True, slots=True)
 class ParentDs:
     """The DS records that all servers of the parent zone have."""
 
     rdatas: frozenset[bytes] = frozenset()
     ttl: int = 0
+
+
+class DsUnknown(Exception):
+    """The servers do not answer, or they disagree; the message says which."""
+
+    def __init__(self, message: str, answers: Sequence[ParentDs] = ()) -> None:
+        super().__init__(message)
+        self.answers = answers
+        """The DS records of each server that did answer."""
 
 
 async def find_parent_ds(
@@ -51,13 +56,16 @@ async def find_parent_ds(
         async with asyncio.timeout(LOOKUP_TIMEOUT_S):
             hosts = [[server] for server in servers] or await find_parent_servers(zone)
             policy = None if servers else egress or EgressPolicy()
-            answers = await asyncio.gather(*(_ask_host(zone, host, policy) for host in hosts[:SERVERS_MAX]))
+            results = await asyncio.gather(*(_ask_host(zone, host, policy) for host in hosts[:SERVERS_MAX]))
     except TimeoutError:
         raise DsUnknown(f"the name servers above {format_name(zone)} took too long") from None
     except LookupFailed as error:
         raise DsUnknown(f"cannot find the name servers above {format_name(zone)}: {error}") from None
+    answers = [result for result in results if isinstance(result, ParentDs)]
+    if failures := [result for result in results if isinstance(result, str)]:
+        raise DsUnknown(failures[0], answers)
     if len({answer.rdatas for answer in answers}) != 1:
-        raise DsUnknown(f"the name servers above {format_name(zone)} have different DS records")
+        raise DsUnknown(f"the name servers above {format_name(zone)} have different DS records", answers)
     return ParentDs(answers[0].rdatas, max(answer.ttl for answer in answers))
 
 
@@ -71,8 +79,8 @@ async def find_parent_servers(zone: Name) -> list[list[str]]:
     return hosts
 
 
-async def _ask_host(zone: Name, addresses: Sequence[str], egress: EgressPolicy | None) -> ParentDs:
-    """Return the answer of the first address that gives one. Raises ``DsUnknown``."""
+async def _ask_host(zone: Name, addresses: Sequence[str], egress: EgressPolicy | None) -> ParentDs | str:
+    """Return the answer of the first address that gives one, or else why there is none."""
     reason = "it has no address"
     for address in addresses:
         if egress is not None and (refusal := egress.refusal(host_of(address), port_of(address))):
@@ -84,9 +92,7 @@ async def _ask_host(zone: Name, addresses: Sequence[str], egress: EgressPolicy |
             reason = "timed out"
         except (BadResponse, BadRdata, OSError) as error:
             reason = str(error) or type(error).__name__
-    raise DsUnknown(
-        f"the name server {', '.join(addresses)} did not say whether {format_name(zone)} has a DS: {reason}"
-    )
+    return f"the name server {', '.join(addresses)} did not say whether {format_name(zone)} has a DS: {reason}"
 
 
 async def ask_ds(zone: Name, address: str) -> ParentDs:

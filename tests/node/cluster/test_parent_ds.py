@@ -89,3 +89,10 @@ def test_remaining_ttl_of_a_resolver_is_not_believed() -> None:
 def test_a_different_answer_decides_nothing(other: Server, reason: str) -> None:
     with pytest.raises(DsUnknown, match=reason):
         with_servers(Server(DS), other)
+
+
+@pytest.mark.parametrize(("other", "sizes"), [(Server(), [1, 0]), (Server(rcode=dns.rcode.REFUSED), [1])])
+def test_error_has_the_answers_that_came(other: Server, sizes: list[int]) -> None:
+    with pytest.raises(DsUnknown) as raised:
+        with_servers(Server(DS), other)
+    assert [len(answer.rdatas) for answer in raised.value.answers] == sizes

@@ -43,7 +43,8 @@ class Scene:
 
     configured: dict[Name, ZoneDnssecTable] = field(default_factory=dict)
     ds: frozenset[bytes] | None = frozenset()
-    """None: the servers do not answer."""
+    """None: the servers do not answer, except with ``some_answers``."""
+    some_answers: tuple[ParentDs, ...] = ()
     now_s: int = NOW_S
     clock_error_s: int = 0
     role: RaftStatus = LEADER
@@ -94,7 +95,7 @@ class Scene:
 
     async def find_ds(self, zone: Name, servers: Sequence[str]) -> ParentDs:
         if self.ds is None:
-            raise DsUnknown("no answer")
+            raise DsUnknown("no answer", self.some_answers)
         return ParentDs(self.ds, 3_600)
 
     def run(self, seconds: int = 0) -> list[type[Command]]:
@@ -249,6 +250,19 @@ def test_unreachable_public_parent_counts_only_if_it_had_the_old_ds(has_answered
     scene.ds = None
     pass_days(scene)
     assert scene.state.signing[APP].step == step
+
+
+def test_one_server_of_the_public_parent_with_the_old_ds_keeps_the_old_key() -> None:
+    scene, _ = scene_with_unused_parent()
+    key = KEYRING.new_key(APP)
+    scene.some_answers = (ParentDs(frozenset({key.ds(APP)})), ParentDs(scene.ds))
+    scene.ds = None
+    scene.do(RollKey(APP, key, scene.now_s))
+    pass_days(scene)
+    assert scene.state.signing[APP].step == "replace-ds"
+    scene.some_answers = scene.some_answers[:1]
+    pass_days(scene)
+    assert scene.state.signing[APP].step == "signed"
 
 
 def test_public_parent_does_not_count_for_an_internal_zone() -> None:

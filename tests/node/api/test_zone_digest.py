@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from node.state.changes.plan import DesiredState, make_plan
 from node.state.model.command import ChangeZone, PutZone
 from node.state.model.command_types import PutRRset
 from node.state.state import Accepted, State
@@ -57,6 +58,20 @@ def test_change_drops_it(api: Api, format_: int, stays: bool) -> None:
     api.cluster.state = replace(api.cluster.state, format=format_)
     api.cluster.do(ADDRESS)
     assert has_digest(api.cluster.state) == stays
+
+
+def test_change_keeps_a_disabled_one(api: Api) -> None:
+    import_file(api)
+    disabled = replace(rrset("example.net.", "ZONEMD", DIGEST), disabled=True)
+    api.cluster.do(ChangeZone(APEX, (PutRRset(disabled),)))
+    api.cluster.do(ADDRESS)
+    assert has_digest(api.cluster.state)
+
+
+def test_file_from_before_it_was_dropped_has_no_differences(api: Api) -> None:
+    zone = PutZone(APEX, SETTINGS, (rrset("example.net.", "ZONEMD", DIGEST),))
+    api.cluster.do(zone)
+    assert make_plan(api.cluster.state, DesiredState(zones=(zone,))).steps == ()
 
 
 def test_restore_drops_it(api: Api) -> None:

@@ -18,7 +18,7 @@ from node.state.draft import DELEGATED, KEY_TTL, Draft, is_own_delegation
 from node.state.event_values import format_some
 from node.state.model.command import DeleteZone
 from node.state.name_servers import name_servers_at, node_addresses, other_name_servers, our_name_servers
-from node.state.state import Refused, State, ZoneSigning, is_read_only, parent_zone
+from node.state.state import FormerRecord, Refused, State, ZoneSigning, is_read_only, parent_zone
 from node.util.shell import quote_word
 from node.zone.budget import charge, charge_for_loop
 from node.zone.dnssec.keys import is_ds_of
@@ -292,11 +292,25 @@ def find_unsigned_servers(state: State, parent: Zone, name: Name) -> set[Name]:
 
     The addresses of the nodes make no server ours here: the DS is public, and would confirm a customer's guess.
     """
+    charge(_SERVERS_STEPS)
+    rows = _cached_rows(state, parent, name, NS, state.signing[name].time_s)
+    cached = {Name(row.server) for row in rows if row.server}
+    cached.difference_update(name_servers_at(parent, name), name_servers_at(parent, parent.name))
+    return other_name_servers(state, parent, name) | cached.difference(our_name_servers(state, cached))
+
+
+def former_ds_wait_s(state: State, name: Name, now_s: int) -> int:
+    """Return for how many seconds resolvers may use former DS records of a subzone, or a key verified with them.
+
+    Beside a foreign DS, ours had the TTL that the operator gave that one.
+    """
+    parent = parent_zone(state, name) if state.format >= 5 else None
+    rows = [] if parent is None else _cached_rows(state, parent, name, DS, now_s)
+    return max((min(row.ttl, row.until_ms // 1000 - now_s) + KEY_TTL for row in rows), default=0)
+
+
+def _cached_rows(state: State, parent: Zone, name: Name, type_: int, now_s: int) -> list[FormerRecord]:
     former = state.former_records.get(parent.name)
     rows = () if former is None else former.rows
-    charge(_SERVERS_STEPS + len(rows) // 4)
-    now_ms = 1000 * state.signing[name].time_s
-    cached = {
-        Name(row.server) for row in rows if (row.name, row.type) == (name, NS) and row.until_ms > now_ms
-    }.difference(name_servers_at(parent, name), name_servers_at(parent, parent.name), [b""])
-    return other_name_servers(state, parent, name) | cached.difference(our_name_servers(state, cached))
+    charge(len(rows) // 4)
+    return [row for row in rows if (row.name, row.type) == (name, type_) and row.until_ms > 1000 * now_s]

@@ -216,6 +216,60 @@ def test_unsigning_keeps_our_ds_until_a_foreign_one_is_gone(parent: Parent) -> N
     assert LAB not in parent.state.signing
 
 
+def test_status_names_the_way_to_unsign_a_subzone_that_has_moved(parent: Parent) -> None:
+    parent.sign_lab()
+    parent.accept(put(AT_PROVIDER, THEIR_DS), UnsignZone(LAB, parent.now_s))
+    assert "qdns dnssec unsign lab.example.org --force" in parent.status
+    parent.accept(UnsignZone(LAB, parent.now_s, force=True))
+    assert parent.ds == set(THEIR_DS.rdatas)
+
+
+def test_status_does_not_claim_that_a_later_ds_holds_up_the_unsigning(parent: Parent) -> None:
+    parent.sign_lab()
+    parent.accept(UnsignZone(LAB, parent.now_s), put(AT_PROVIDER, THEIR_DS))
+    assert parent.status.startswith("waiting for the DS and the key to expire")
+
+
+def test_status_says_when_the_operator_may_add_the_first_ds(parent: Parent) -> None:
+    parent.accept(put(AT_PROVIDER), PutZone(LAB, SETTINGS), SignZone(LAB, LAB_KEY, TIME_S))
+    assert "add the DS yourself after 2030-" in parent.status
+
+
+def test_status_promises_no_wait_for_other_servers_in_format_4(parent: Parent) -> None:
+    parent.state = replace(parent.state, format=4)
+    parent.accept(put(AT_PROVIDER), PutZone(LAB, SETTINGS), SignZone(LAB, LAB_KEY, TIME_S))
+    assert "the nodes add the DS to example.org after" in parent.status
+
+
+def remove_long_lived_foreign_ds(parent: Parent) -> int:
+    """Return until when resolvers may have our DS, which had the TTL of the foreign one."""
+    parent.sign_lab()
+    parent.accept(put(replace(THEIR_DS, ttl=DAY_S)), put(make_rrset(LAB, DS, KEY_TTL, [OUR_DS])))
+    return parent.now_s + DAY_S
+
+
+def test_unsigning_waits_for_the_ttl_of_a_removed_foreign_ds(parent: Parent) -> None:
+    cached_until_s = remove_long_lived_foreign_ds(parent)
+    parent.accept(UnsignZone(LAB, parent.now_s))
+    assert parent.state.signing[LAB].next_s == cached_until_s + KEY_TTL
+
+
+def test_old_key_waits_for_the_ttl_of_a_removed_foreign_ds(parent: Parent) -> None:
+    cached_until_s = remove_long_lived_foreign_ds(parent)
+    parent.accept(RollKey(LAB, KEYRING.new_key(LAB), parent.now_s))
+    parent.wait(3 * KEY_TTL)
+    assert parent.state.signing[LAB].next_s >= cached_until_s
+
+
+def test_ds_of_a_key_that_was_replaced_without_the_parent_does_not_stay(parent: Parent) -> None:
+    parent.sign_lab()
+    parent.accept(DeleteZone(ZONE, accept_loss=True))
+    new_ds = parent.replace_key()
+    parent.accept(PutZone(ZONE, SETTINGS, (AT_HOME, make_rrset(LAB, DS, KEY_TTL, [OUR_DS]))))
+    parent.wait(1)
+    assert parent.ds == {new_ds}
+
+
 def test_change_of_algorithm_keeps_a_second_providers_new_key(parent: Parent) -> None:
     theirs = KEYRING.new_key(ZONE, ED25519).dnskey
     parent.accept(put(make_rrset(ZONE, DNSKEY, KEY_TTL, [theirs])))

@@ -10,8 +10,8 @@ from node.api.http.http_types import Identity, Request
 from node.api.http.routes import WAIT_MODES
 from node.state.all_kinds import KINDS, read_command
 from node.state.model.command import ChangeZone, Command, Purpose, PutZone, StageImport, steps_of
-from node.state.model.command_types import Put
-from node.state.state import Event, State, ZoneView, iter_events_after
+from node.state.model.command_types import DeleteRRset, Put
+from node.state.state import Event, State, ZoneView, newest_events
 from node.state.zone_view import update_view
 from node.zone.name import Name
 
@@ -36,9 +36,22 @@ class Intent:
     """The steps of all commands."""
     new_zones: set[Name] = field(init=False)
     """The zones that the commands create."""
+    record_types: set[int] | None = field(init=False)
+    """The types of the changed records. None if the commands do more than to change records in zones that exist."""
 
     def __post_init__(self) -> None:
         self.steps = [step for command in self.commands for step in steps_of(command)]
+        edits = [step for step in self.steps if isinstance(step, ChangeZone) and not step.create]
+        if len(edits) == len(self.steps):
+            self.record_types = {
+                change.type if isinstance(change, DeleteRRset) else change.rrset.type
+                for edit in edits
+                for change in edit.changes
+            }
+            self.new_zones = set()
+            return
+
+        self.record_types = None
         names = set()
         for step in self.steps:
             if isinstance(step, PutZone) or (isinstance(step, ChangeZone | StageImport) and step.create):
@@ -68,8 +81,9 @@ class Outcome:
     """The events of the write."""
 
     def __post_init__(self) -> None:
-        later = iter_events_after(self.after, self.index - 1)
-        self.events = list(takewhile(lambda event: event.index == self.index, later))
+        # The write is one of the latest, so this is quicker than a search in all events.
+        recent = takewhile(lambda event: event.index >= self.index, newest_events(self.after))
+        self.events = [event for event in recent if event.index == self.index][::-1]
 
     @property
     def before(self) -> State:

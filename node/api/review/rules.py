@@ -1,6 +1,6 @@
 """The list of rules, and the functions that run it. docs/reference/harmful-writes.md describes the harms."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
 from node.api.http.http_types import Request
@@ -23,6 +23,7 @@ from node.api.review import (
 )
 from node.api.review.outcome import Advice, Intent, Outcome
 from node.api_types.plans import WriteFinding, harms_of
+from node.zone.rrset import DNAME, NS, TXT
 
 
 class ReviewRule(NamedTuple):
@@ -34,6 +35,10 @@ class ReviewRule(NamedTuple):
     """Whether the write may do this harm. None for a rule that only gives advice."""
     stops_undo: bool = False
     """Whether the gate also opens for an undo or a restore, which bring back what was there and are often urgent."""
+    is_for_records: bool = False
+    """Whether the rule can find anything if a write changes only records. Most writes do, and skip the others."""
+    record_types: frozenset[int] = frozenset()
+    """If there are any, such a write must also change a record of one of these types."""
 
     def is_open(self, intent: Intent) -> bool:
         """Return whether the findings about this write are harms."""
@@ -42,7 +47,13 @@ class ReviewRule(NamedTuple):
 
 
 RULES = (
-    ReviewRule("names_lost", lost_names.describe_lost_names, lost_names.covers_names),
+    ReviewRule(
+        "names_lost",
+        lost_names.describe_lost_names,
+        lost_names.covers_names,
+        is_for_records=True,
+        record_types=frozenset((NS, DNAME)),
+    ),
     ReviewRule(
         "endpoint_returns",
         returning_endpoints.iter_returning_endpoint_warnings,
@@ -58,36 +69,52 @@ RULES = (
     ),
     ReviewRule("secret_in_check", check_secrets.iter_secret_warnings, check_secrets.adds_secret),
     ReviewRule(
-        "mail_policy_doubled", mail_policies.iter_doubled_policy_warnings, mail_policies.may_double_policy
+        "mail_policy_doubled",
+        mail_policies.iter_doubled_policy_warnings,
+        mail_policies.may_double_policy,
+        is_for_records=True,
+        record_types=frozenset((TXT,)),
     ),
     # Only the first few findings fit into the header, so an outage comes before a risk.
-    ReviewRule("no_undo", no_undo.iter_no_undo_warnings),
-    ReviewRule("record_hidden", hidden_names.iter_hidden_name_warnings),
+    ReviewRule("no_undo", no_undo.iter_no_undo_warnings, is_for_records=True),
+    ReviewRule("record_hidden", hidden_names.iter_hidden_name_warnings, is_for_records=True),
     ReviewRule("rights_too_wide", rights.iter_rights_warnings),
     ReviewRule("receiver_filter", receivers.iter_receiver_warnings),
-    ReviewRule("record_adjusted", records.iter_adjustment_warnings),
+    ReviewRule("record_adjusted", records.iter_adjustment_warnings, is_for_records=True),
     ReviewRule("service_note", services.iter_service_warnings),
     ReviewRule("drill", services.iter_drill_warnings),
     ReviewRule("probe_load", services.iter_load_warnings),
     ReviewRule("replacing", services.iter_replacement_warnings),
-    ReviewRule("push_behind", other_servers.iter_push_warnings),
-    ReviewRule("empty_name_elsewhere", other_servers.iter_wildcard_warnings),
-    ReviewRule("service_affected", effects.effect_warnings),
-    ReviewRule("last_good", effects.iter_last_good_warnings),
+    ReviewRule("push_behind", other_servers.iter_push_warnings, is_for_records=True),
+    ReviewRule("empty_name_elsewhere", other_servers.iter_wildcard_warnings, is_for_records=True),
+    ReviewRule("service_affected", effects.effect_warnings, is_for_records=True),
+    ReviewRule("last_good", effects.iter_last_good_warnings, is_for_records=True),
     ReviewRule("drained_fallback", pools.iter_fallback_warnings),
     ReviewRule("pool_risk", pools.iter_pool_warnings),
-    ReviewRule("zone_check", records.iter_check_warnings),
+    ReviewRule("zone_check", records.iter_check_warnings, is_for_records=True),
 )
-_GATED_RULES = tuple(rule for rule in RULES if rule.gate is not None)
+
+
+def _select_rules(intent: Intent) -> Sequence[ReviewRule]:
+    types = intent.record_types
+    if types is None:
+        return RULES
+    return [
+        rule for rule in RULES if rule.is_for_records and (not rule.record_types or rule.record_types & types)
+    ]
+
+
+def _select_open_rules(intent: Intent) -> list[ReviewRule]:
+    return [rule for rule in _select_rules(intent) if rule.gate is not None and rule.is_open(intent)]
 
 
 def may_harm(intent: Intent) -> bool:
     """Return whether a write must be tried before it is proposed."""
-    return any(rule.is_open(intent) for rule in _GATED_RULES)
+    return bool(_select_open_rules(intent))
 
 
-def review(outcome: Outcome, rules: Iterable[ReviewRule] = RULES) -> list[WriteFinding]:
-    """Return the findings about a write."""
+def review(outcome: Outcome, rules: Iterable[ReviewRule]) -> list[WriteFinding]:
+    """Return what these rules find about a write."""
     findings: list[WriteFinding] = []
     for rule in rules:
         if texts := list(rule.find(outcome)):
@@ -100,12 +127,12 @@ def review(outcome: Outcome, rules: Iterable[ReviewRule] = RULES) -> list[WriteF
 
 def find_harms(outcome: Outcome) -> list[WriteFinding]:
     """Return only the harms of a write."""
-    return [finding for finding in review(outcome, _GATED_RULES) if finding.is_harm]
+    return [finding for finding in review(outcome, _select_open_rules(outcome.intent)) if finding.is_harm]
 
 
 def report_findings(outcome: Outcome) -> list[WriteFinding]:
     """Review a write, add the findings to the warnings of its request, and return them."""
-    findings = review(outcome)
+    findings = review(outcome, _select_rules(outcome.intent))
     request = outcome.intent.request
     request.warnings += (finding.text for finding in findings)
     request.harms += harms_of(findings)

@@ -115,6 +115,17 @@ def test_dashboard_asks_about_a_loss_that_its_preview_did_not_show(api: Api, act
     assert has_address(api)
 
 
+def test_preview_shows_both_losses_that_its_button_accepts(api: Api) -> None:
+    api.put(f"{ZONE}/dnssec", json={}).raise_for_status()
+    api.put("/v1/zones/lab.first.com", json={"nameservers": ["ns.provider.example"]}).raise_for_status()
+    address = "/v1/zones/lab.first.com/rrsets/ns.lab.first.com/A"
+    api.put(address, json={"rdatas": ["11.0.0.53"]}).raise_for_status()
+    api.put("/v1/zones/third.com", json={"nameservers": ["ns.lab.first.com"]}).raise_for_status()
+    page = text(send(api, "/zones/lab.first.com/settings", action="delete").text)
+    assert "the address of ns.lab.first.com" in page
+    assert "the delegation of lab.first.com" in page
+
+
 def test_dashboard_offers_no_button_before_the_upgrade_is_finished(api: Api) -> None:
     api.cluster.state = replace(api.cluster.state, format=4)
     page = delete_in_dashboard(api, "zone")

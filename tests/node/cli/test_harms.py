@@ -3,9 +3,11 @@
 from pathlib import Path
 
 import pytest
+import requests
 
 from node.api.dispatch import WARNINGS_MAX
-from node.cli.errors import ExitCode
+from node.cli.api_errors import value_of
+from node.cli.errors import ExitCode, Failure
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
@@ -68,6 +70,29 @@ def test_accept_loss_does(cluster: FakeCluster, run_commands: RunCommands, comma
     (result,) = run_commands(f"{command} --yes --accept-loss")
     assert "wiki.team.example.org" in result.err
     assert TEAM in cluster.state.zones
+
+
+def test_retry_after_a_lost_response_reports_the_accepted_write(
+    run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lost: list[requests.Response] = []
+
+    def lose_first_success(method: str, response: requests.Response) -> object:
+        if method == "PUT" and response.ok and not lost:
+            lost.append(response)
+            raise Failure("outcome unknown", ExitCode.UNKNOWN)
+        return value_of(method, response)
+
+    monkeypatch.setattr("node.cli.client.value_of", lose_first_success)
+    (result,) = run_commands(f"{CREATE} --yes")
+    assert lost
+    assert result.code == ExitCode.DONE
+
+
+def test_import_with_a_known_harm_stages_nothing(cluster: FakeCluster, run_commands: RunCommands) -> None:
+    entry_count = len(cluster.entries)
+    run_commands("import team.zone --yes")
+    assert len(cluster.entries) == entry_count
 
 
 @STRICT

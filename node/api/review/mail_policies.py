@@ -18,13 +18,18 @@ def may_double_policy(intent: Intent) -> bool:
 
 def iter_doubled_policy_warnings(outcome: Outcome) -> Iterator[str]:
     """Warn of the names that had one SPF or DMARC record, and now have more."""
-    for apex, name in dict.fromkeys(_iter_policy_names(outcome.intent)):
-        zone = outcome.after.zones.get(apex)
-        if zone is not None and count_policies(zone.get(name, TXT)) > 1:
-            yield (
-                f"{format_name(name)} gets a second {policy_kind(name)} record, so receivers of mail use neither; "
-                "merge both into one record"
-            )
+    for name in find_doubled_names(outcome):
+        yield (
+            f"{format_name(name)} gets a second {policy_kind(name)} record, so receivers of mail use neither; "
+            "merge both into one record"
+        )
+
+
+def find_doubled_names(outcome: Outcome) -> list[Name]:
+    """Return the names that had one policy, and now have more."""
+    zones = outcome.after.zones
+    places = dict.fromkeys(_iter_policy_names(outcome.intent))
+    return [name for apex, name in places if apex in zones and count_policies(zones[apex].get(name, TXT)) > 1]
 
 
 def _iter_policy_names(intent: Intent) -> Iterator[tuple[Name, Name]]:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 
+from node.api.review.mail_policies import find_doubled_names
 from node.api.review.outcome import Outcome
 from node.state.auto_hints import iter_hint_omissions
 from node.state.draft import KEY_TTL
@@ -25,6 +26,7 @@ from node.state.state import (
 from node.util.cancellation import raise_if_cancelled
 from node.zone.address_hints import SVCB_TYPES
 from node.zone.check import SpotCheck
+from node.zone.mail_records import SEVERAL_POLICIES
 from node.zone.name import Name, format_name, iter_ancestors
 from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, KEY_TYPES, A, RRset, type_to_text
 from node.zone.zone import Zone
@@ -64,7 +66,10 @@ def iter_check_warnings(outcome: Outcome) -> Iterator[str]:
             targets[name] = apex
     if targets:
         check.check_references(targets)
+    doubled = find_doubled_names(outcome) if check.findings else []
     for finding in check.findings:
+        if finding.name in doubled and finding.text in SEVERAL_POLICIES.values():
+            continue  # ``mail_policy_doubled`` has said it
         type_text = f" {type_to_text(finding.type)}" if finding.type else ""
         yield f"{format_name(finding.name)}{type_text}: {finding.text}"
     if check.is_exhausted:

@@ -1,6 +1,7 @@
 """The review of a write: which harms are refused, and how a client accepts them."""
 
 import json
+from hashlib import sha256
 from typing import Any
 from unittest.mock import Mock
 
@@ -9,8 +10,11 @@ import pytest
 from msgspec.structs import replace
 
 from node.api import dispatch
+from node.api.review import rules
 from node.api.review.rules import RULES
+from node.compat.etcd.keys import INVALID_FIELD
 from node.imports import zone_file
+from node.monitoring.context import Token
 from node.state.changes import audit
 from node.state.changes.plan import DesiredState
 from node.state.model.command import ChangeZone, PutService, PutZone
@@ -76,6 +80,31 @@ def test_accepted_harm_is_the_first_warning(with_spf: Api) -> None:
     assert count_texts(with_spf.cluster) == 2
 
 
+def test_second_policy_gets_one_warning(with_spf: Api) -> None:
+    assert len(warnings_of(add_text(with_spf, OTHER_SPF, ACCEPT))) == 1
+
+
+def test_retry_of_a_committed_write_is_no_harm(api: Api) -> None:
+    """The first attempt added the only policy. This node learns of it, and of a later change, when it catches up."""
+    cluster = api.cluster
+    key = {"Idempotency-Key": "one"}
+    add_text(api, OTHER_SPF).raise_for_status()
+    outdated = cluster.state
+    api.call("DELETE", APEX_TXT).raise_for_status()
+    add_text(api, SPF, headers=key).raise_for_status()
+    api.put(APEX_TXT, json={"rdatas": [OTHER_SPF]}).raise_for_status()
+    current = cluster.state
+    cluster.state = outdated
+
+    async def catch_up(_timeout_s: float) -> Outcome:
+        cluster.state = current
+        return Committed(current.index, None)
+
+    api.context.cluster.read_index = catch_up
+    assert add_text(api, SPF, headers=key).is_success
+    assert count_texts(cluster) == 1
+
+
 def test_dry_run_reports_the_harm(with_spf: Api) -> None:
     response = add_text(with_spf, OTHER_SPF, "?dry_run=true")
     assert response.status_code == 200
@@ -124,6 +153,15 @@ def test_ordinary_writes_are_not_tried_first(with_spf: Api, monkeypatch: pytest.
     with_spf.put("/v1/zones/lab.example.org", json=NEW_ZONE).raise_for_status()
     drain(with_spf)
     trial.assert_not_called()
+
+
+def test_write_of_an_address_skips_the_rules_that_cannot_apply(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rule = Mock(return_value=())
+    monkeypatch.setattr(rules, "RULES", [gated._replace(find=rule, gate=rule) for gated in RULES if gated.gate])
+    api.put("/v1/zones/example.org/rrsets/a.example.org/A", json={"rdatas": ["192.0.2.1"]}).raise_for_status()
+    rule.assert_not_called()
 
 
 def test_plan_and_dry_run_have_the_warnings_of_the_write(api: Api) -> None:
@@ -319,6 +357,41 @@ def test_preview_of_an_import_says_if_it_is_final(
     monkeypatch.setattr(audit, "ENTRY_BYTES_MAX", bytes_max)
     response = with_spf.put("/v1/zones/example.org/file?dry_run=true", content="@ NS ns1\n")
     assert ("cannot be undone" in " ".join(warnings_of(response))) is is_final
+
+
+# --- other protocols --------------------------------------------------------------------------------
+
+
+def test_etcd_refuses_a_harmful_new_zone_as_invalid(cluster: FakeCluster) -> None:
+    api = Api(cluster, dev=True, dns__server__addresses=("11.0.0.1:53",))
+    error = api.put(f"/v2/keys/helix/internal/office/db/A{ACCEPT}", data={"value": "10.0.0.1"}).json()
+    assert error["errorCode"] == INVALID_FIELD
+    assert "the nodes answer at public addresses" in error["cause"]
+    assert from_text("office.internal") not in cluster.state.zones
+
+
+def test_dyndns_creates_no_zone(cluster: FakeCluster) -> None:
+    admin = Token("admin", sha256(b"qdns_admin").hexdigest(), ("admin",))
+    api = Api(cluster, dev=True, tokens=(admin,), dns__server__addresses=("11.0.0.1:53",))
+    response = api.call(
+        "GET", "/nic/update?hostname=db.office.internal&myip=11.0.0.7", auth=("any", "qdns_admin")
+    )
+    assert response.text == "nohost\n"
+    assert from_text("office.internal") not in cluster.state.zones
+
+
+def test_external_dns_creates_no_zone(cluster: FakeCluster) -> None:
+    api = Api(cluster, dev=True, dns__server__addresses=("11.0.0.1:53",))
+    created = {"dnsName": "db.office.internal", "recordType": "A", "targets": ["10.0.0.1"]}
+    api.call("POST", "/external-dns/records", json={"create": [created]})
+    assert from_text("office.internal") not in cluster.state.zones
+
+
+def test_external_dns_takes_a_delegation_as_written(api: Api) -> None:
+    api.put("/v1/zones/example.org/rrsets/wiki.team.example.org/A", json={"rdatas": ["192.0.2.1"]})
+    created = {"dnsName": "team.example.org", "recordType": "NS", "targets": ["ns.example.net"]}
+    response = api.call("POST", "/external-dns/records", json={"create": [created]})
+    assert "wiki.team.example.org" in warnings_of(response)[0]
 
 
 # --- the dashboard ----------------------------------------------------------------------------------

@@ -167,6 +167,19 @@ def test_settings_are_the_records_at_the_top_of_the_zone(change: RRset, expected
     assert SEEDED.zones[ZONE].get(ZONE, NS) == restored.zones[ZONE].get(ZONE, NS)
 
 
+@pytest.mark.parametrize(
+    ("format_", "rrsets", "ttl"), [(4, (), 60), (5, (), 3600), (5, (record("@", NS, "ns1", ttl=90),), 90)]
+)
+def test_name_servers_keep_their_ttl_unless_the_file_lists_them(
+    format_: int, rrsets: tuple[RRset, ...], ttl: int
+) -> None:
+    state = msgspec.structs.replace(SEEDED, format=format_)
+    file = DesiredState((PutZone(ZONE, msgspec.structs.replace(SETTINGS, default_ttl=60), rrsets),))
+    state = apply_all(state, BatchCommand(make_plan(state, file).steps))
+    ttls = {rrset.type: rrset.ttl for rrset in state.zones[ZONE].nodes[ZONE].rrsets}
+    assert ttls == {SOA: 60, NS: ttl}
+
+
 def test_prune() -> None:
     other = from_text("other.test")
     state = apply_all(

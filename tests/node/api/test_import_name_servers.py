@@ -204,6 +204,17 @@ def test_signed_file_must_have_the_addresses(api: Api) -> None:
     assert addresses(api, "ns1") == [ONE]
 
 
+@pytest.mark.parametrize("records", ["@ NS ns\n", THEIRS])
+def test_zone_of_another_signer_gets_advice_that_it_can_follow(api: Api, records: str) -> None:
+    signature = SIGNATURE.replace("first.com", "own.com")
+    put_file(api, f"@ NS ns\nns A {ONE}\n{signature}", "own.com").raise_for_status()
+    signed = f"{HEAD.replace('100', '101')}{records}{signature}"
+    refusal = api.put("/v1/zones/own.com/file", content=signed.encode())
+    assert refusal.status_code == 409
+    assert "in the file that you sign" in refusal.text
+    assert "qdns record delete" not in refusal.text
+
+
 def test_signed_file_cannot_replace_the_name_servers(api: Api) -> None:
     assert "move it with its keys" in put_file(api, THEIRS + SIGNATURE).json()["detail"]
     assert addresses(api, "ns1") == [ONE]

@@ -27,7 +27,8 @@ from node.state.model.command_types import DeleteRRset, PutRRset
 from node.state.model.settings_types import FirstZone
 from node.state.name_server_index import find_servers_below
 from node.state.name_servers import node_addresses, node_rrset
-from node.state.state import Accepted, Applied, Refused
+from node.state.state import Accepted, Applied, Refused, ZoneView
+from node.state.zone_view import update_view, with_followers
 from node.zone.name import Name, from_text
 from node.zone.rrset import AAAA, NS, SOA, A, type_from_text
 from tests.support.state.commands import SHOP, accept, refusal, restored
@@ -174,6 +175,46 @@ def test_target_at_the_end_of_a_chain_of_aliases_stays(cluster: MemoryCluster) -
 def test_wildcard_that_answers_for_a_default_name_server_stays(cluster: MemoryCluster) -> None:
     accept(cluster, change(f"* A {NODE}"), replace(change("ns1 A"), accept_loss=True))
     assert "ns1.example.org" in refusal(cluster, change("* A"))
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        change("_acme-challenge.a.dns TXT token"),
+        change("b.dns TXT text"),
+        PutService(service(NODE, fqdn=from_text("b.dns", ZONE))),
+    ],
+)
+def test_new_name_cannot_end_the_answer_of_a_wildcard(cluster: MemoryCluster, command: Command) -> None:
+    accept(cluster, change(f"* A {NODE}", "@ NS a.dns"))
+    assert hint(cluster, command).startswith("first give it an address of its own")
+    accept(cluster, change(f"a.dns A {NODE}"), command)
+
+
+def test_new_name_elsewhere_leaves_the_wildcard_alone(cluster: MemoryCluster) -> None:
+    accept(cluster, change(f"* A {NODE}", "@ NS a.dns"), change("b.other TXT text"))
+
+
+def test_dname_that_answers_for_a_default_name_server_stays(cluster: MemoryCluster) -> None:
+    accept(cluster, change("dns DNAME example.net.", "@ NS a.dns"))
+    assert "a.dns.example.org" in refusal(cluster, change("dns DNAME"))
+
+
+def test_service_without_ipv4_can_become_records(cluster: MemoryCluster) -> None:
+    accept(cluster, BatchCommand((change("ns1 A"), PutService(service("2001:db8::53", fqdn=NS1)))))
+    accept(cluster, DeleteService(NS1, keep_records=True))
+
+
+def test_endpoint_with_the_last_ipv4_address_can_be_deleted(cluster: MemoryCluster) -> None:
+    accept(cluster, BatchCommand((change("ns1 A"), PutService(service(NODE, "2001:db8::53", fqdn=NS1)))))
+    accept(cluster, PutService(service("2001:db8::53", fqdn=NS1)))
+
+
+def test_plan_of_a_limited_client_sees_the_zone_of_a_name_server(cluster: MemoryCluster) -> None:
+    accept(cluster, put_zone(SHOP, "ns1"))
+    above = from_text("org")
+    cluster.state = with_followers(update_view(ZoneView(readable=frozenset((SHOP, above))), cluster.state))
+    assert isinstance(try_entry(cluster, put_zone(above, "ns1"), has_small_budget=True).result, Accepted)
 
 
 def test_service_stays(cluster: MemoryCluster) -> None:

@@ -265,6 +265,17 @@ def test_one_server_of_the_public_parent_with_the_old_ds_keeps_the_old_key() -> 
     assert scene.state.signing[APP].step == "signed"
 
 
+def test_order_of_the_public_parents_servers_does_not_matter() -> None:
+    scene, _ = scene_with_unused_parent()
+    key = KEYRING.new_key(APP)
+    old = ParentDs(scene.ds)
+    scene.some_answers = (ParentDs(old.rdatas | {key.ds(APP)}), old)
+    scene.ds = None
+    scene.do(RollKey(APP, key, scene.now_s))
+    pass_days(scene)
+    assert scene.state.signing[APP].step == "replace-ds"
+
+
 def test_public_parent_does_not_count_for_an_internal_zone() -> None:
     scene, child = scene_with_unused_parent(from_text("firm.internal"))
     scene.do(RollKey(child, KEYRING.new_key(child), scene.now_s))

@@ -21,6 +21,7 @@ import pytest
 
 from node.monitoring.context import Token
 from node.state.model.command import Seed
+from node.state.name_server_index import with_server_index
 from node.state.state import State
 from node.zone.name import format_name
 from node.zone.rrset import RRset, rdata_to_text, split_records, type_to_text
@@ -216,6 +217,9 @@ async def play(seed: int, cluster: FakeCluster, client: httpx.AsyncClient) -> Hi
             history.writes.append(intent)
             history.effective[interface] += cluster.state.zones is not zones
             after = Records.of(cluster.state)
+            rebuilt = with_server_index(cluster.state)
+            assert rebuilt.server_users == cluster.state.server_users
+            assert rebuilt.servers_below == cluster.state.servers_below
             # An undo names what its change has changed. The changes of the setup may have touched anything.
             undone = changed_keys.get(intent.undone_index, set(before.rrsets)) if intent.undone_index else set()
             losses = [

@@ -38,6 +38,10 @@ _KEY = from_text("key")
 _ACCESS = Access({_KEY: (grant_from_text("**.com"),)})
 
 
+def _names_in(zone: str) -> tuple[str, ...]:
+    return (zone, CHILD, f"*.{zone}", f"mail.{zone}", *_HOSTS, *_SERVERS)
+
+
 class Edit(NamedTuple):
     """Replaces the records of a name and type; without values, it deletes them."""
 
@@ -84,6 +88,8 @@ class EveryInterface:
             "batch": self._send_batch,
             "apply": self._apply,
             "import": self._import,
+            "replacement": self._replace_in_all_zones,
+            "ACME": self._present_challenge,
             "undo": self._undo,
             "service": self._change_service,
             "zone": self._put_zone,
@@ -209,6 +215,16 @@ class EveryInterface:
         text = Edit(zone, zone, "NS", tuple(f"{server}." for server in servers)).lines + records
         await self._send("PUT", f"/v1/zones/{zone}/file", content=text)
 
+    async def _replace_in_all_zones(self) -> None:
+        type_, values = self._random.choice((("A", (*NODES, OTHER)), ("NS", [f"{name}." for name in _SERVERS])))
+        old, new = self._random.sample(values, 2)
+        self._intent.named |= {(zone, name, type_) for zone in ZONES for name in _names_in(zone)}
+        await self._send("POST", "/v1/records/apply", json={"type": type_, "data": old, "new_data": new})
+
+    async def _present_challenge(self) -> None:
+        fqdn = f"_acme-challenge.{self._host(self._zone())}."
+        await self._send("POST", "/v1/acme/present", json={"fqdn": fqdn, "value": "v" * 43})
+
     async def _undo(self) -> None:
         changes = (await self._client.get("/v1/audit", params={"limit": 4})).json()["items"]
         self._intent.undone_index = self._random.choice(changes)["index"]
@@ -310,6 +326,7 @@ class EveryInterface:
         else:
             types = ("AAAA", "ALIAS", "CNAME", "NS")
             self._intent.named |= {(zone, edit.name, type_) for zone in ZONES for type_ in types}
+            self._intent.named |= {(zone, f"_acme-challenge.{edit.name}", "TXT") for zone in ZONES}
             await self._send("DELETE", key, {"recursive": "true"})
 
     async def _use_dyndns(self) -> None:

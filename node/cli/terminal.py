@@ -29,6 +29,8 @@ _CHOWN_ADVICE = re.compile(
 The pattern is strict because texts also contain names without quotes. If a file is named
 ``a chown -h `reboot` b``, no part of that may be offered as a command.
 """
+_HINTED_COMMAND = re.compile(rf"(?<=:) (qdns(?: (?:{QUOTED_WORD}|&&)(?<!,))+)(?:; |$)")
+"""A command that ends a clause of a hint. A shell expands nothing in it; after a comma, the sentence would go on."""
 _WORD = re.compile(r"\s*\S+")
 _SHELL_WORD = re.compile(r"""\s*(?:'[^']*'|"[^"]*"|\S)+""")
 _MARGIN = re.compile(r"#?\s*")
@@ -62,7 +64,8 @@ class Terminal:
         """Return a line of text as printable lines that fit the width.
 
         Text stays usable when it is copied: a command continues with a backslash, and a word that is longer than a
-        line, such as a key, stays whole. The command ``chown … && chmod …`` at the end of a text gets its own lines.
+        line, such as a key, stays whole. The commands in a hint, and ``chown … && chmod …`` at the end of a text, get
+        their own lines.
         """
         text = printable(self.symbols(text))
         if self.width is None or columns_of(text) <= self.width:
@@ -72,6 +75,8 @@ class Terminal:
         margin = start[0]
         if _COMMAND.match(text):
             return _wrap_command(_SHELL_WORD.findall(text), margin, self.width)
+        if text.startswith("hint: "):
+            return _wrap_hint(text, self.width)
         advice = _CHOWN_ADVICE.search(text)
         if advice is None:
             return _wrap_text(text, margin, self.width)
@@ -83,6 +88,18 @@ class Terminal:
         if advice["remark"]:
             lines += _wrap_text(f"{margin} {advice['remark']}", margin, self.width)
         return lines
+
+
+def _wrap_hint(text: str, width: int) -> list[str]:
+    """Give each command its own lines, as a shell would run the first line of a wrapped one without its options."""
+    lines = []
+    # The parts alternate between prose and commands.
+    for number, part in enumerate(_HINTED_COMMAND.split(text)):
+        if number % 2:
+            lines += _wrap_command(_SHELL_WORD.findall(f"    {part}"), "    ", width)
+        else:
+            lines += _wrap_text(f"  {part}" if number else part, "", width)
+    return lines
 
 
 def _wrap_text(text: str, margin: str, width: int) -> list[str]:

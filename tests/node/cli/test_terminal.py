@@ -153,5 +153,23 @@ def test_wrapped_command_can_be_copied() -> None:
     assert shlex.split(command) == shlex.split("\n".join(lines).replace("\\\n", ""))
 
 
+def test_commands_in_a_wrapped_hint_get_their_own_lines() -> None:
+    hint = (
+        "hint: to keep it, run: qdns record set a.example NS b.example --zone example; or else: qdns zone list"
+    )
+    assert Terminal(width=45).lines(hint) == [
+        "hint: to keep it, run:",
+        "    qdns record set a.example NS b.example \\",
+        "      --zone example",
+        "  or else:",
+        "    qdns zone list",
+    ]
+
+
+@pytest.mark.parametrize("text", ["qdns zone list, and then look again", "qdns zone show `reboot` example"])
+def test_hint_offers_neither_prose_nor_expansions_as_a_command(text: str) -> None:
+    assert Terminal(width=30).lines(f"hint: run: {text}")[0].startswith("hint: run: qdns zone")
+
+
 def test_long_word_stays_whole() -> None:
     assert Terminal(width=20).lines("key " + "x" * 30) == ["key", "  " + "x" * 30]

@@ -181,10 +181,12 @@ def refuse_lost_delegations(draft: Draft) -> Refused | None:
         if parent is not None and parent.get(name, NS) is None:
             child = quote_word(format_name(name))
             servers = " ".join(quote_word(to_text(server)) for server in name_servers_at(before, name))
+            writable = draft.entry.writable_zones
+            who = "" if writable is None or parent.name in writable else "ask your operator to "
             return draft.refused(
                 "conflict",
                 f"this would also delete the delegation of {format_name(name)} to {format_servers(others)}",
-                f"to keep it, first run: qdns record set {child} NS {servers} "
+                f"to keep it, first {who}run: qdns record set {child} NS {servers} "
                 f"--zone {quote_word(format_name(parent.name))} --comment moved; "
                 f"to delete it too: qdns zone delete {child} --accept-loss",
             )

@@ -219,11 +219,15 @@ def test_plan_of_a_limited_client_sees_the_zone_of_a_name_server(cluster: Memory
 
 def test_service_stays(cluster: MemoryCluster) -> None:
     accept(cluster, BatchCommand((change("ns1 A"), PutService(service(NODE, fqdn=NS1)))))
-    assert "qdns service delete ns1.example.org --keep-records, and then" in hint(cluster, DeleteService(NS1))
+    assert "qdns service delete ns1.example.org --keep-records && qdns" in hint(cluster, DeleteService(NS1))
 
 
 def test_refusal_names_the_deletion_that_does_it_on_purpose(cluster: MemoryCluster) -> None:
     assert hint(cluster, change("ns1 A")).endswith("qdns record delete ns1.example.org A --accept-loss")
+
+
+def test_refusal_first_advises_to_complete_the_file(cluster: MemoryCluster) -> None:
+    assert hint(cluster, change("ns1 A")).startswith("if a file lacks the record, add it there")
 
 
 def test_record_follows_its_node_to_ipv6(cluster: MemoryCluster) -> None:

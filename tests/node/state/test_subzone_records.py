@@ -8,11 +8,12 @@ from node.state.apply.signing import RETIRED_DS_MAX, signing_work
 from node.state.changes.audit_log import find_entry
 from node.state.changes.undo import plan_undo
 from node.state.draft import KEY_TTL
-from node.state.model.command import BatchCommand, ChangeZone, Command, DeleteZone, PutZone, Step
+from node.state.machine import apply_entry
+from node.state.model.command import BatchCommand, ChangeZone, Command, DeleteZone, Entry, PutZone, Step
 from node.state.model.command_types import DeleteRRset, PutRRset, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, Refused
 from node.zone.dnssec.key_algorithms import ED25519
-from node.zone.name import from_text
+from node.zone.name import Name, from_text
 from node.zone.rrset import CNAME, DNSKEY, DS, NS, RRset, make_rrset, with_records
 from tests.support.state.machine import SETTINGS, ZONE, rrset
 from tests.support.state.signing import DAY_S, KEY, KEYRING, TIME_S, SigningCluster
@@ -291,6 +292,19 @@ def test_loss_of_a_delegation_to_other_servers_must_be_accepted(parent: Parent) 
     assert "ns.provider.example" in parent.refusal(DeleteZone(LAB)).detail
     parent.accept(DeleteZone(LAB, accept_loss=True))
     assert parent.zone.node(LAB) is None
+
+
+@pytest.mark.parametrize(
+    ("writable", "words"), [(None, "first run: qdns"), ((LAB,), "first ask your operator to run: qdns")]
+)
+def test_hint_says_who_can_keep_the_delegation(
+    parent: Parent, writable: tuple[Name, ...] | None, words: str
+) -> None:
+    parent.accept(PutZone(LAB, MOVED))
+    entry = Entry(DeleteZone(LAB), 1000 * parent.now_s, writable_zones=writable)
+    result = apply_entry(parent.state, parent.state.index + 1, entry, keyring=KEYRING).result
+    assert isinstance(result, Refused)
+    assert words in result.hint
 
 
 @pytest.mark.parametrize("later", [DeleteZone(ZONE), put(AT_PROVIDER)], ids=["parent", "delegation"])

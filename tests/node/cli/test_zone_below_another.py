@@ -55,19 +55,20 @@ def test_a_terminal_asks(
 
 
 def test_the_advice_keeps_the_names(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    run_commands("record set team.example.org CNAME wiki.team.example.org")
     advice = run_commands(f"{CREATE} --dry-run")[0].err
     ((heading, page),) = re.findall(r'the steps under "(.+)" in (\S+)', advice)
     section = (ROOT / page).read_text().partition(f"### {heading}\n")[2].partition("\n#")[0]
     steps = section.partition("\n1. ")[2].replace("example.com", "example.org")
-    export, import_, delegate, delete = re.findall(r"`qdns ([^`]+)`", steps)
+    export, import_, delete_cname, delegate, delete = re.findall(r"`qdns ([^`]+)`", steps)
 
     run_commands(export)
     file = Path(export.split()[-1])
     kept = [line for line in file.read_text().splitlines() if "team" in line or line.startswith("$ORIGIN")]
-    file.write_text("\n".join([*kept, "team NS ns1.example.net."]))
-    results = run_commands(f"{import_} --yes", delegate, f"{delete} --yes")
+    file.write_text("\n".join([*kept, "team NS ns1.example.net."]).replace("CNAME", "ALIAS"))
+    results = run_commands(f"{import_} --yes", delete_cname, delegate, f"{delete} --yes")
 
-    assert [result.code for result in results] == [0, 0, 0]
+    assert [result.code for result in results] == [0, 0, 0, 0]
     assert [result.err for result in results if "out of DNS" in result.err] == []
     assert TEAM in cluster.state.zones
     assert wiki_resolves(cluster)

@@ -132,7 +132,7 @@ def test_question_shows_more_harms_than_a_header_holds(
     assert len(questions) == 1
 
 
-@pytest.mark.parametrize("command", [CREATE, "zone import team.example.org team.zone"])
+@pytest.mark.parametrize("command", [CREATE, "zone import team.example.org team.zone", "import team.zone"])
 def test_yes_counts_only_for_the_harms_that_were_shown(
     cluster: FakeCluster, run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch, command: str
 ) -> None:
@@ -148,3 +148,43 @@ def test_yes_counts_only_for_the_harms_that_were_shown(
     assert result.code == ExitCode.USAGE
     assert "chat.team.example.org" in result.err
     assert TEAM not in cluster.state.zones
+
+
+def test_import_that_is_too_large_to_try_is_judged_as_a_whole(
+    cluster: FakeCluster, run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Alone, the subzone would hide a name. But the file of its parent deletes that name."""
+    monkeypatch.setattr("node.api.v1.zone_imports.TRIED_CHANGES_MAX", 2)
+    Path("zones").mkdir()
+    Path("team.zone").rename("zones/team.example.org.zone")
+    (export,) = run_commands("zone export example.org")
+    kept = [line for line in export.out.splitlines() if "wiki" not in line]
+    Path("zones/example.org.zone").write_text("\n".join(kept) + "\n")
+    (result,) = run_commands("import zones --yes")
+    assert result.code == ExitCode.DONE
+    assert TEAM in cluster.state.zones
+
+
+@pytest.mark.usefixtures("questions")
+def test_confirmed_import_is_staged_once(cluster: FakeCluster, run_commands: RunCommands) -> None:
+    run_commands("import team.zone")
+    assert TEAM in cluster.state.zones
+    assert not cluster.state.imports
+
+
+def test_harm_of_a_zone_that_is_left_out_does_not_stop_the_others(
+    cluster: FakeCluster, run_commands: RunCommands
+) -> None:
+    Path("zones").mkdir()
+    Path("zones/other.test.zone").write_text(
+        Path("team.zone").read_text().replace("team.example.org", "other.test")
+    )
+    # This serial is a conflict, which only the node finds.
+    serial = cluster.state.zones[ZONE].serial + 2**31 - 1
+    Path("zones/example.org.zone").write_text(
+        f"$ORIGIN example.org.\n@ 60 SOA ns1 host {serial} 3600 600 604800 60\n@ 60 NS ns1\nns1 60 A 192.0.2.53\n"
+        "wiki.team 60 A 192.0.2.1\nteam 60 NS ns.example.net.\n"
+    )
+    (result,) = run_commands("import zones --yes")
+    assert result.code == ExitCode.CONFIG
+    assert from_text("other.test") in cluster.state.zones

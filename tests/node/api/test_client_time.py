@@ -89,7 +89,7 @@ def test_programs_can_try_again(api: Api, monkeypatch: pytest.MonkeyPatch) -> No
     responses = iter([refused, httpx.Response(200)])
     waits = []
     monkeypatch.setattr("node.cli.client.time", SimpleNamespace(sleep=waits.append))
-    sender = SimpleNamespace(_send_once=lambda *_, **__: next(responses), _writes=Writes())
+    sender = SimpleNamespace(_send_once=lambda *_, **__: next(responses), _writes=Writes(), _consenting_keys=())
     assert Client._send(sender, "GET", "", None).status_code == 200
     assert waits == [7]
 

@@ -78,7 +78,7 @@ def _with_member(
     sets: "Map[Name, Map[Name, None]]", key: Name, member: Name, *, is_member: bool
 ) -> "Map[Name, Map[Name, None]]":
     """Add a member to one of the sets, or remove it. Empty sets are dropped."""
-    members = sets.get(key, Map()).set(member, None)
+    members = sets.get(key, Map()).set(member, None)  # also before a removal, which fails for an absent member
     members = members if is_member else members.delete(member)
     sets = sets.set(key, members)
     return sets if members else sets.delete(key)

@@ -69,7 +69,9 @@ class UndoConflicts:
         # NS records come before a DS, which needs them.
         for pair in sorted(pairs, key=key_of) if conflict else ():
             # Nothing is deleted here, as the records that it made way for may not come back.
-            if reason := conflict if pair[1] is None else self._why_refused([*possible, pair]):
+            is_deletion = pair[1] is None
+            reason = conflict if is_deletion else self._why_refused([*possible, pair])
+            if reason:
                 yield key_of(pair), reason
             else:
                 possible.append(pair)

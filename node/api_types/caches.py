@@ -60,6 +60,11 @@ class ServerUse(Struct):
         str, doc("where the server may be published although this response does not show it; may be empty")
     ]
 
+    returns_at: Annotated[
+        str | None,
+        doc("the earliest time at which drains and forces stop keeping it out of a service, if they end"),
+    ] = None
+
     @property
     def obstacle(self) -> Literal["published", "needed", "unknown", "cached"] | None:
         """The first reason not to switch the server off. Without one, all name servers still have to confirm."""

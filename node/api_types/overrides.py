@@ -40,6 +40,9 @@ class MaintenanceChanged(Written):
     maintenance: MaintenanceRow | None
     published: int | UnsetType = UNSET
     endpoints: int | UnsetType = UNSET
+    cancelled: Annotated[
+        bool, doc("whether the planned maintenance was cancelled, because none was running")
+    ] = False
 
 
 class RefreshedTargets(Struct):

@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from node.api_types.field_types import Index, Timestamp, doc, reference
 from node.api_types.writes import Written
-from node.health.endpoint_texts import display_names, endpoint_label
+from node.health.endpoint_texts import describe_overrides, display_names, endpoint_label
 from node.health.terms import HealthVerdict, HostStatus, Mode, OverrideKind, Presence
 
 
@@ -29,7 +29,7 @@ class WithdrawnVoteRow(Struct):
     at: Timestamp
 
 
-class OverrideRow(Struct):
+class OverridePart(Struct):
     """Drain or forced verdict of an endpoint."""
 
     kind: OverrideKind
@@ -41,6 +41,24 @@ class OverrideRow(Struct):
     index: Index
 
 
+class OverrideRow(OverridePart):
+    """Drain or forced verdict of an endpoint. One that is drained and forced down at once has the kind `drain`."""
+
+    force: Annotated[
+        OverridePart | None, doc("for a drain: the `down` that the endpoint has as well, which ends separately")
+    ] = None
+
+    @property
+    def parts(self) -> list[OverridePart]:
+        """The override itself, followed by its ``force`` if it has one."""
+        return [self, self.force] if self.force else [self]
+
+    @property
+    def text(self) -> str:
+        """Its kinds in words, such as ``drained and forced down``."""
+        return describe_overrides(part.kind for part in self.parts)
+
+
 class HoldRow(Struct):
     """Why an endpoint that is up is not published yet."""
 
@@ -50,7 +68,7 @@ class HoldRow(Struct):
     index: Index
 
 
-class MaintenanceRow(Struct):
+class MaintenancePart(Struct):
     """An active or planned maintenance."""
 
     active: bool
@@ -59,6 +77,19 @@ class MaintenanceRow(Struct):
     from_at: Timestamp
     until_at: Timestamp
     index: Index
+
+
+class MaintenanceRow(MaintenancePart):
+    """The active maintenance of a service, or else its planned one."""
+
+    planned: Annotated[
+        MaintenancePart | None, doc("for an active maintenance: the one that is planned as well")
+    ] = None
+
+    @property
+    def parts(self) -> list[MaintenancePart]:
+        """The maintenance itself, followed by its ``planned`` one if it has one."""
+        return [self, self.planned] if self.planned else [self]
 
 
 class EndpointRow(Struct):

@@ -27,10 +27,10 @@ class DrainOffer(NamedTuple):
 
     address: str
     remaining: list[EndpointKey]
-    """The server's endpoints that are neither drained nor forced down.
+    """The server's endpoints that are not drained.
 
-    An endpoint that is forced down is left out because a drain would replace that override, and the server
-    would return to DNS when the drain ends.
+    Before format 5, an endpoint that is forced down is left out because a drain would replace that override, and the
+    server would return to DNS when the drain ends.
     """
     permitted: tuple[EndpointKey, ...]
     """Where the client may change that."""
@@ -87,10 +87,11 @@ def find_drain_offer(state: State, identity: Identity, stored: ServiceState, add
         for fqdn, other in until_cancelled(state.services.items())
         if any(key == address and health.presence != "gone" for key, health in other.endpoints)
     ]
+    left_out = ("drain",) if state.format >= 5 else WITHDRAWN
     remaining = [
         key
         for key in without_covered(state, keys)
-        if _override_kind(effective_overrides(state.services[key.fqdn]), address) not in WITHDRAWN
+        if _override_kind(effective_overrides(state.services[key.fqdn]), address) not in left_out
     ]
     return DrainOffer(address, remaining, tuple(key for key in remaining if _may_drain(state, identity, key)))
 

@@ -70,6 +70,11 @@ def shown_state(verdict: str, reason: str, override: OverrideKind | None) -> str
     return reason if (reason, verdict) in (("standby", "up"), ("new", "undecided")) else verdict
 
 
+def describe_overrides(kinds: Iterable[OverrideKind]) -> str:
+    """Return the words for the overrides of one endpoint, such as ``drained and forced down``."""
+    return " and ".join(OVERRIDE_TEXTS.get(kind, kind) for kind in kinds)
+
+
 def words_of(state: str) -> StateWords:
     """Return the words for a key of ``STATES``. An unknown state is shown as it is."""
     return _WORDS_BY_TEXT.get(state) or StateWords("◌", state.capitalize(), "", f"it is {state}")

@@ -10,9 +10,9 @@ from node.api.waiting import all_servers
 from node.api_types.caches import CacheWait, ServedRecord, ServerUse
 from node.api_types.confirmations import Confirmation
 from node.api_types.times import format_time
-from node.health.selection import SERVICE_TYPES
+from node.health.selection import SERVICE_TYPES, WITHDRAWN
 from node.health.service import HostName, parse_endpoint
-from node.state.endpoints import why_needed
+from node.state.endpoints import counted_states, why_needed
 from node.state.event_values import format_some
 from node.state.exposure import (
     Exposure,
@@ -35,6 +35,8 @@ RECORDS_MAX = 20
 """Records in a response."""
 MARGIN_MS = 1_000
 """Resolvers count whole seconds, and servers get a change a moment after the time of its entry."""
+RETURN_MARGIN_MS = 60_000
+"""A server whose drain ends sooner than this is not safe to switch off."""
 LATE_S = 3.0
 """A confirmation that takes longer has waited for a server that was behind."""
 
@@ -114,6 +116,9 @@ def find_use(context: ApiContext, server: str, after_index: int = 0) -> ServerUs
         if row.type in (A, AAAA) and not find_publisher(state, row.name)
     }
 
+    ends_ms = {fqdn: _find_return_ms(state.services[fqdn], keys) for fqdn, keys in services}
+    now_ms = context.cluster.now_ms()
+
     return ServerUse(
         str(parse_endpoint(server)) if server else "",
         state.index,
@@ -127,10 +132,35 @@ def find_use(context: ApiContext, server: str, after_index: int = 0) -> ServerUs
         needed_by={
             format_name(fqdn): reason
             for fqdn, keys in services
-            if (reason := why_needed(state.services[fqdn], keys))
+            if (
+                reason := why_needed(state.services[fqdn], keys)
+                or _describe_early_return(ends_ms[fqdn], now_ms)
+            )
         },
         twins=exposure.twins,
         unchecked=_describe_unchecked(context, exposure.zones),
+        returns_at=format_time(min(filter(None, ends_ms.values()), default=0)),
+    )
+
+
+def _find_return_ms(stored: ServiceState, keys: Collection[str]) -> int:
+    """Return when the first of these endpoints is no longer withdrawn by any override; 0 if no timer does that."""
+    overrides = dict(stored.overrides)
+    returns_ms = []
+    for key, health in counted_states(stored).items():
+        applying = filter(None, map(overrides.get, (key, health.host))) if key in keys else ()
+        ends_ms = [part.until_ms for override in applying for part in override.parts if part.kind in WITHDRAWN]
+        if ends_ms and all(ends_ms):
+            returns_ms.append(max(ends_ms))
+    return min(returns_ms, default=0)
+
+
+def _describe_early_return(return_ms: int, now_ms: int) -> str:
+    """Return a reason for ``ServerUse.needed_by`` if there is too little time to switch the server off."""
+    if not 0 < return_ms < now_ms + RETURN_MARGIN_MS:
+        return ""
+    return (
+        f"its drain or force ends at {format_time(return_ms)}, in under a minute, and then it can return to DNS"
     )
 
 

@@ -4,13 +4,16 @@ from collections.abc import Iterator
 from typing import Any
 
 import msgspec
+from msgspec.structs import asdict
 
 from node.api_types.services import (
     EndpointRow,
     HoldRow,
     HostRow,
     LookupRow,
+    MaintenancePart,
     MaintenanceRow,
+    OverridePart,
     OverrideRow,
     ServiceRow,
     ServiceSummary,
@@ -129,7 +132,12 @@ def override_row(override: Override | None) -> OverrideRow | None:
     """Show a drain or a forced verdict."""
     if override is None:
         return None
-    return OverrideRow(
+    force = None if override.force is None else _override_part(override.force)
+    return OverrideRow(**asdict(_override_part(override)), force=force)
+
+
+def _override_part(override: Override) -> OverridePart:
+    return OverridePart(
         kind=override.kind,
         author=override.author,
         reason=override.reason,
@@ -150,7 +158,12 @@ def maintenance_row(maintenance: Maintenance | None) -> MaintenanceRow | None:
     """Show an active or planned maintenance."""
     if maintenance is None:
         return None
-    return MaintenanceRow(
+    planned = None if maintenance.planned is None else _maintenance_part(maintenance.planned)
+    return MaintenanceRow(**asdict(_maintenance_part(maintenance)), planned=planned)
+
+
+def _maintenance_part(maintenance: Maintenance) -> MaintenancePart:
+    return MaintenancePart(
         active=maintenance.active,
         author=maintenance.author,
         reason=maintenance.reason,

@@ -35,10 +35,10 @@ _PUBLIC = """
 active actor address addresses apex_ns api applied_index at author automated behind_s blocked_by certificate
 changed_at changes check checked clock_ms clock_offset_s cluster code command commit_index config_hashes
 consistency days_left delay_ms detail differing dns done_at election_timeout_ms endpoints ends_at error evidence
-fail_open failed failures fence format fqdn from_at health heartbeat_ms hold hosts index is_other_program
+fail_open failed failures fence force format fqdn from_at health heartbeat_ms hold hosts index is_other_program
 is_repairing isolated kind lag_entries late late_percent latency_ms leader lease_s load lookups maintenance
 member_role min_interval mode name newest next next_repair_s node nodes number ok outvoted override own part
-plan port present probes problem problems published pushes quorum raft reads_format repair_error repaired_s role
+plan planned port present probes problem problems published pushes quorum raft reads_format repair_error repaired_s role
 round_trip_ms rrsets running serial server services severity sides since_at site skipped_index stale stale_s
 started_at state state_digest subject target term text tls tries ttl ttl_now type types external_address
 internal_address nat configured_raft has_shared_config renews_api_certificate unresolved_at until_at up verdict

@@ -19,8 +19,8 @@ def wait(session: Session, server: str, dry_run: bool) -> ExitCode:
 
     Exits with 0 when the address or host name is no longer in any answer or resolver cache, and no service needs it.
     A service needs its fallback, its endpoints that are not drained, and a drained one if the others have
-    failed. Exits with 6 if the server is unknown, with 7 if it is still published or needed, and with 13 if a
-    node, secondary or push target has not confirmed.
+    failed or its drain ends in under a minute. Exits with 6 if the server is unknown, with 7 if it is still
+    published or needed, and with 13 if a node, secondary or push target has not confirmed.
 
     A host name counts as published while a record or service points to it, or another name has one of its
     addresses. Its own records do not count.
@@ -46,8 +46,9 @@ def wait(session: Session, server: str, dry_run: bool) -> ExitCode:
     if use.obstacle == "cached":
         out.result(use, cache_wait.describe_wait(use.cached, "it"))
         return ExitCode.DIFFERENT
+    end = cache_wait.describe_return(use)
     if use.unchecked:
-        out.result(use, f"Caches have forgotten it under the names that were checked. {use.unchecked}")
+        out.result(use, f"Caches have forgotten it under the names that were checked. {use.unchecked}{end}")
     else:
-        out.result(use, "Caches have forgotten it: it is safe to switch off.")
+        out.result(use, f"Caches have forgotten it: it is safe to switch off.{end}")
     return ExitCode.DONE

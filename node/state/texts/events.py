@@ -264,6 +264,8 @@ def _override_cleared(values: Values) -> str:
 
 
 def _maintenance_ended(values: Values) -> str:
+    if values.get("before") == "scheduled":
+        return "planned maintenance cancelled"
     down = ", ".join(_label(values, address) for address in values.get("down", "").split())
     return f"maintenance ended; down: {down}" if down else "maintenance ended"
 

@@ -39,6 +39,11 @@ def _verdict(values: Values) -> str:
     return f"{values['owner']}: {values['label']} {statement}"
 
 
+def _maintenance_ended(values: Values) -> str:
+    what = "cancelled the planned" if values.get("before") == "scheduled" else "ended"
+    return fill(f"{{actor}} {what} maintenance of {{name}}", values)
+
+
 def _override_cleared(values: Values) -> str:
     templates = {
         "drain": "{actor} undrained {label} in {owner}",
@@ -100,7 +105,7 @@ _SENTENCES: dict[str, Template] = {
     "endpoint.override_cleared": _override_cleared,
     "maintenance.started": "{actor} started maintenance of {name}",
     "maintenance.scheduled": "{actor} scheduled maintenance of {name}",
-    "maintenance.ended": "{actor} ended maintenance of {name}",
+    "maintenance.ended": _maintenance_ended,
     # Only requests have these kinds.
     "change.undone": "{actor} undid a change to {name}",
     "configuration.applied": "{actor} applied a configuration file",

@@ -8,7 +8,7 @@ from unittest.mock import ANY
 import pytest
 from msgspec import structs
 
-from node.api.v1.overrides import matches_endpoint
+from node.api.v1.overrides import find_unready, matches_endpoint
 from node.health.fail_open import FailOpen
 from node.health.service import Endpoint
 from node.monitoring.context import Token
@@ -16,6 +16,7 @@ from node.state.apply.push_targets import TARGET
 from node.state.model.command import ChangeZone, PutService, PutZone
 from node.state.model.command_types import (
     ApplySchedule,
+    ClearOverrides,
     EndpointKey,
     PutRRset,
     ReportPush,
@@ -185,9 +186,8 @@ def test_failover(api: Api) -> None:
 def test_failover_keeps_drains(api: Api, target: str) -> None:
     """A drained server may be switched off, so neither a failover nor its end brings it back."""
     api.put(f"{WWW}/endpoints/{ONE}/drain")
-    said = api.put(f"{WWW}/failover", json={"to": target})
+    api.put(f"{WWW}/failover", json={"to": target})
     assert in_dns(api) == [TWO]
-    assert f"still drained: {ONE}" in f"{said.text} {said.headers}"
     api.call("DELETE", f"{WWW}/failover")
     assert in_dns(api) == [TWO, SIX]
 
@@ -311,7 +311,7 @@ def test_other_override_stays(api: Api) -> None:
     """Whether an endpoint is drained or forced is checked when the entry is applied, not on a node that is behind."""
     place = EndpointKey(NAME, ONE)
     api.cluster.do(SetOverrides((place,), "drain"))
-    api.cluster.before = lambda: api.cluster.do(SetOverrides((place,), "down")) and None
+    api.cluster.before = lambda: api.cluster.do(SetOverrides((place,), "up")) and None
     assert api.call("DELETE", f"{WWW}/endpoints/{ONE}/drain").status_code == 409
 
 
@@ -409,3 +409,81 @@ def test_maintenance_in_the_far_future_is_refused(api: Api, from_at: str) -> Non
 def test_maintenance_from_before_1970_begins_now(api: Api) -> None:
     reply = api.put(f"{WWW}/maintenance", json={"from_at": "0001-01-01T00:00:00Z"})
     assert reply.json()["maintenance"] == api.put(f"{WWW}/maintenance").json()["maintenance"] | {"index": ANY}
+
+
+def kinds_of(api: Api, address: str) -> set[str]:
+    override = dict(api.cluster.state.services[NAME].overrides).get(address)
+    return set(override.kinds) if override else set()
+
+
+def act(api: Api, action: str, pattern: str = ONE) -> int:
+    """Return the status of the response."""
+    return api.call("POST", "/v1/overrides", json={"endpoints": [f"*/{pattern}"], "action": action}).status_code
+
+
+@pytest.mark.parametrize(
+    ("actions", "kinds"),
+    [
+        (("force-down", "drain", "undrain"), {"down"}),
+        (("force-down", "drain", "undrain", "undrain"), {"down"}),
+        (("force-down", "drain", "force-auto"), {"drain"}),
+        (("force-down", "drain", "undrain", "force-auto", "force-down", "undrain"), set()),
+        (("force-down", "drain", "release"), set()),
+        (("force-down", "undrain"), set()),
+        (("drain", "force-auto"), {"drain"}),
+    ],
+)
+def test_each_action_ends_its_own_override(api: Api, actions: tuple[str, ...], kinds: set[str]) -> None:
+    for action in actions:
+        act(api, action)
+    assert kinds_of(api, ONE) == kinds
+
+
+def test_undrain_after_the_timer_keeps_the_failover(api: Api) -> None:
+    api.put(f"{WWW}/endpoints/{ONE}/drain", json={"for_s": 60})
+    api.put(f"{WWW}/failover", json={"to": TWO})
+    api.cluster.do(ApplySchedule(NOW_MS + 60_000))
+    assert act(api, "undrain") == 409
+    assert in_dns(api) == [TWO]
+
+
+def test_undrain_of_several_keeps_a_force(api: Api) -> None:
+    act(api, "drain")
+    act(api, "force-down", SIX)
+    assert act(api, "undrain", "*") == 200
+    assert [kinds_of(api, address) for address in (ONE, SIX)] == [set(), {"down"}]
+
+
+def test_endpoint_shows_its_drain_and_its_force(api: Api) -> None:
+    api.put(f"{WWW}/failover", json={"to": TWO}, headers={"Qdns-Reason": "promoted"})
+    override = api.put(f"{WWW}/endpoints/{ONE}/drain").json()["endpoints"][0]["override"]
+    assert override["kind"] == "drain"
+    assert override["force"]["reason"] == "promoted"
+
+
+def test_failover_does_not_keep_out_a_drained_endpoint_that_it_names(api: Api) -> None:
+    api.put(f"{WWW}/failover", json={"to": TWO})
+    act(api, "drain")
+    api.put(f"{WWW}/failover", json={"to": "192.0.2.*"}).raise_for_status()
+    assert [kinds_of(api, address) for address in (ONE, TWO, SIX)] == [{"drain"}, set(), {"down"}]
+
+
+def test_failover_warns_of_a_drain_in_format_4(api: Api) -> None:
+    api.cluster.state = structs.replace(api.cluster.state, format=4)
+    act(api, "drain")
+    response = api.put(f"{WWW}/failover", json={"to": TWO})
+    assert f"still drained: {ONE}" in response.headers["Qdns-Warning"]
+    assert kinds_of(api, ONE) == {"drain"}
+
+
+def test_undrain_is_not_confirmed_while_a_force_remains(api: Api) -> None:
+    act(api, "force-down")
+    undrain = ClearOverrides((EndpointKey(NAME, ONE),), ("drain",))
+    assert list(find_unready(api.cluster.state, [undrain]).values()) == ["it is still forced down"]
+
+
+def test_maintenance_whose_end_has_passed_is_refused(api: Api) -> None:
+    api.put(f"{WWW}/maintenance")
+    response = api.put(f"{WWW}/maintenance", json={"from_at": "2020-01-01T00:00:00Z", "for_s": 3600})
+    assert response.json()["code"] == "invalid"
+    assert api.get(WWW).json()["maintenance"]["active"]

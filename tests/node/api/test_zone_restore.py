@@ -45,6 +45,7 @@ from node.state.model.command_types import (
     PutRRset,
     PutUser,
     RollKey,
+    SetMaintenance,
     SetOverrides,
     SignZone,
     UnsignZone,
@@ -312,6 +313,19 @@ def test_only_a_crashed_server_waits_after_its_drain(api: Api, has_crashed: bool
     do(api, ClearOverrides(keys))
     api.cluster.vote("192.0.2.10", True)
     assert ("192.0.2.10" in api.cluster.state.services[WWW].published) != has_crashed
+
+
+def test_restore_keeps_both_overrides_and_both_maintenances(api: Api) -> None:
+    keys = (EndpointKey(WWW, "192.0.2.10"),)
+    plan = SetMaintenance(WWW, True, api.cluster.now_ms + 3_600_000)
+    do(api, SetOverrides(keys, "down"), SetOverrides(keys, "drain"), plan, SetMaintenance(WWW, True))
+    saved = back_up(api)
+    delete(api)
+    restore(api, saved)
+    stored = api.cluster.state.services[WWW]
+    assert dict(stored.overrides)["192.0.2.10"].kinds == {"drain", "down"}
+    assert stored.maintenance is not None
+    assert [part.from_ms for part in stored.maintenance.parts] == [0, plan.from_ms]
 
 
 TIMED_HOLDS = [{"failback": Failback("after", 300_000)}, {"flap_limit": FlapLimit(2, hold_ms=300_000)}]

@@ -50,6 +50,26 @@ def test_endpoint_comes_up(run_commands: RunCommands, cluster: FakeCluster, on_p
     assert "192.0.2.9 is up and in DNS" in result.out
 
 
+def test_undrain_fails_while_a_force_remains(run_commands: RunCommands) -> None:
+    place = "www.example.org/192.0.2.11"
+    *_, result = run_commands(
+        f"endpoint force {place} down", f"endpoint drain {place}", f"endpoint undrain {place} --wait all"
+    )
+    assert result.code == 13
+    assert "undrained: out of DNS, still forced down" in result.out
+
+
+def test_end_of_a_failover_does_not_wait_for_a_drained_endpoint(
+    run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    run_commands(
+        "endpoint drain www.example.org/192.0.2.11", "service failover www.example.org --to 192.0.2.10"
+    )
+    cluster.vote("192.0.2.11", False)
+    (result,) = run_commands("service failover www.example.org --auto --wait all")
+    assert result.code == 0
+
+
 def test_push_target_lacks_it(run_commands: RunCommands, cluster: FakeCluster, on_pause: OnPause) -> None:
     on_pause(lambda: cluster.do(TARGET.put(Target("late", "rfc2136", "127.0.0.1:5300"))))
     on_pause(lambda: cluster.vote("192.0.2.9", True))

@@ -64,7 +64,7 @@ def test_drain_of_last_endpoint(qdns: Qdns, serve: Serve) -> None:
             ("endpoint", "undrain", "a/b", "c/d"),
             "POST",
             "/v1/overrides",
-            {"endpoints": ["a/b", "c/d"], "action": "release"},
+            {"endpoints": ["a/b", "c/d"], "action": "undrain"},
         ),
         (
             ("endpoint", "force", "a/b", "down"),
@@ -76,7 +76,7 @@ def test_drain_of_last_endpoint(qdns: Qdns, serve: Serve) -> None:
             ("endpoint", "force", "a/b", "auto"),
             "POST",
             "/v1/overrides",
-            {"endpoints": ["a/b"], "action": "release"},
+            {"endpoints": ["a/b"], "action": "force-auto"},
         ),
         (
             ("service", "failover", "www.example.com", "--to", "ams", "--for", "1h"),

@@ -687,6 +687,30 @@ def test_drain_of_a_server_waits_for_a_record_that_left_meanwhile(
     assert json.loads(result.out)["changed"] is True
 
 
+@pytest.mark.parametrize(
+    ("overrides", "code"),
+    [
+        (["drain {} --for 59s"], 7),
+        (["force {} down --for 59s"], 7),
+        (["drain {} --for 30m"], 0),
+        (["drain {} --for 59s", "force {} down --for 30m"], 0),
+    ],
+)
+def test_wait_names_the_end_of_a_drain(run_commands: RunCommands, overrides: list[str], code: int) -> None:
+    run_commands(*(f"endpoint {line.format(f'www.example.org/{ENDPOINT}')}" for line in overrides))
+    (result,) = run_commands(f"wait {ENDPOINT}")
+    assert result.code == code
+    assert "drain or force ends" in result.out + result.err
+
+
+def test_wait_ignores_the_end_of_a_drain_beside_a_lasting_force(run_commands: RunCommands) -> None:
+    place = f"www.example.org/{ENDPOINT}"
+    *_, result = run_commands(
+        f"endpoint drain {place} --for 59s", f"endpoint force {place} down", f"wait {ENDPOINT}"
+    )
+    assert result.out.rstrip().endswith("it is safe to switch off.")
+
+
 @pytest.mark.parametrize("service_pattern", ["*", "www.example.org"])
 def test_drain_that_ends_during_the_wait_fails(
     run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper, service_pattern: str

@@ -398,8 +398,11 @@ def test_safe_to_switch_off_says_no_and_not_yet(api: Api) -> None:
     assert "Not yet: some servers may still answer with 192.0.2.10. Not confirmed by the leader." in answer()
 
 
-@pytest.mark.parametrize("kind", ["drain", "down"])
-def test_drain_everywhere_copies_the_end_and_keeps_other_drains(api: Api, kind: OverrideKind) -> None:
+@pytest.mark.parametrize(("kind", "format_"), [("drain", 5), ("down", 4)])
+def test_drain_everywhere_copies_the_end_and_keeps_other_drains(
+    api: Api, kind: OverrideKind, format_: int
+) -> None:
+    api.cluster.state = replace(api.cluster.state, format=format_)
     address = "192.0.2.10"
     old = from_text("old.example.org")
     for fqdn in (NEW, old):
@@ -414,6 +417,40 @@ def test_drain_everywhere_copies_the_end_and_keeps_other_drains(api: Api, kind: 
     send(api, SERVICE, action="drain-everywhere", endpoint=address)
     ends_ms = [dict(api.cluster.state.services[fqdn].overrides)[address].until_ms for fqdn in (NEW, old)]
     assert ends_ms == [api.cluster.now_ms + 60_000, 0]
+
+
+def test_drain_everywhere_includes_an_endpoint_that_is_forced_down(api: Api) -> None:
+    api.cluster.do(PutService(replace(stored(api), fqdn=NEW)))
+    api.cluster.do(SetOverrides((EndpointKey(NEW, "192.0.2.10"),), "down"))
+    send(api, SERVICE, action="drain", endpoint="192.0.2.10")
+    send(api, SERVICE, action="drain-everywhere", endpoint="192.0.2.10")
+    assert dict(api.cluster.state.services[NEW].overrides)["192.0.2.10"].kinds == {"drain", "down"}
+
+
+def test_pages_show_a_drain_and_a_force(api: Api) -> None:
+    send(api, SERVICE, action="force-down", endpoint="192.0.2.10", reason="promoted the standby")
+    send(api, SERVICE, action="drain", endpoint="192.0.2.10")
+    overview = text(api.get(SERVICE).text)
+    assert "Drained by local 0s ago Forced down" in overview
+    assert "Clear overrides" in overview
+    details = text(api.get(f"{SERVICE}/endpoints/192.0.2.10").text)
+    assert "Forced down by local · promoted the standby" in details
+    assert "Undrain Stop forcing down" in details
+
+
+def test_page_shows_a_running_and_a_planned_maintenance(api: Api) -> None:
+    send(api, SERVICE, action="maintenance", from_at="2099-01-01T22:00")
+    send(api, SERVICE, action="maintenance")
+    page = text(api.get(SERVICE).text)
+    assert "In maintenance until" in page
+    assert "Maintenance planned from 2099-01-01 22:00 UTC" in page
+    assert "Cancel maintenance" not in page  # the button would end the running one
+
+
+def test_search_names_the_end_of_a_drain(api: Api) -> None:
+    api.cluster.vote("192.0.2.11", True)
+    send(api, SERVICE, action="drain", endpoint="192.0.2.10", **{"for": "30m"})
+    assert "Its drain or force ends at" in text(api.get("/search?q=192.0.2.10&switch_off=1").text)
 
 
 def test_drain_dialog_shows_names(api: Api) -> None:

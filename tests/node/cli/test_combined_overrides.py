@@ -1,0 +1,61 @@
+"""``qdns`` shows a drain beside a force, and a planned maintenance beside a running one."""
+
+from typing import Literal
+
+import pytest
+
+from node.api.v1 import overrides
+from tests.support.api.fake_cluster import WWW, FakeCluster
+from tests.support.cli.results import RunCommands
+
+PLACE = "www.example.org/192.0.2.10"
+BOTH = (f"endpoint force {PLACE} down --reason promoted", f"endpoint drain {PLACE} --for 1h")
+MAINTENANCE = "service maintenance www.example.org"
+TWO_WINDOWS = (f"{MAINTENANCE} on --start 24h --reason move", f"{MAINTENANCE} on --for 10m")
+
+
+@pytest.mark.parametrize(
+    ("line", "shown"),
+    [
+        ("service show www.example.org", "192.0.2.10: ◌ drained until"),
+        ("service show www.example.org", "192.0.2.10: ⚑ forced down, by local: promoted"),
+        ("endpoint list", "◌ drained and ⚑ forced down"),
+        (f"endpoint drain {PLACE}", "out of DNS, now drained and forced down"),
+        (f"endpoint force {PLACE} auto", "released: out of DNS, still drained"),
+        (f"endpoint force {PLACE} down --for 2h", "\nends "),
+    ],
+)
+def test_drain_and_force_are_shown(run_commands: RunCommands, line: str, shown: str) -> None:
+    *_, result = run_commands(*BOTH, line)
+    assert shown in result.out
+
+
+def test_lasting_force_does_not_show_the_end_of_the_drain(run_commands: RunCommands) -> None:
+    *_, result = run_commands(*reversed(BOTH))
+    assert "ends" not in result.out
+
+
+def test_undrain_works_with_a_node_of_an_earlier_release(
+    run_commands: RunCommands, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class FormerBody(overrides.DrainBody, kw_only=True):
+        endpoints: list[str]
+        action: Literal["drain", "force-up", "force-down", "release", "failback"]
+
+    monkeypatch.setattr(overrides, "OverridesBody", FormerBody)
+    _, result = run_commands(f"endpoint drain {PLACE}", f"endpoint undrain {PLACE}")
+    assert result.code == 0
+    assert not cluster.state.services[WWW].overrides
+
+
+@pytest.mark.parametrize("shown", ["maintenance: no automatic failover until", "by local: move"])
+def test_both_maintenances_are_shown(run_commands: RunCommands, shown: str) -> None:
+    *_, result = run_commands(*TWO_WINDOWS, "service show www.example.org")
+    assert shown in result.out
+
+
+def test_off_says_what_it_ends(run_commands: RunCommands) -> None:
+    *_, first, second = run_commands(*TWO_WINDOWS, f"{MAINTENANCE} off", f"{MAINTENANCE} off")
+    assert "maintenance ended" in first.out
+    assert "maintenance scheduled from" in first.out
+    assert "the planned one is cancelled" in second.out

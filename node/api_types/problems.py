@@ -20,5 +20,14 @@ class StatusProblem(Struct):
 
     @property
     def effect(self) -> str:
-        """The code, but ``ipv4_down`` for a service that is down only for IPv4. Summaries word these differently."""
-        return "ipv4_down" if self.text.startswith(f"{self.subject} is down for IPv4") else self.code
+        """The code, unless summaries word the problem differently.
+
+        It is ``ipv4_down`` for a service that is down only for IPv4, and ``empty`` for one that has no address although
+        nothing has failed.
+        """
+        if (self.code, self.severity) == ("no_address", "warning"):
+            return "empty"
+        is_for_ipv4 = self.text.startswith(
+            (f"{self.subject} is down for IPv4", f"{self.subject} is still down for IPv4")
+        )
+        return "ipv4_down" if is_for_ipv4 else self.code

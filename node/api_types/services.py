@@ -8,6 +8,7 @@ from node.api_types.field_types import Index, Timestamp, doc, reference
 from node.api_types.writes import Written
 from node.health.endpoint_texts import describe_overrides, display_names, endpoint_label
 from node.health.terms import HealthVerdict, HostStatus, Mode, OverrideKind, Presence
+from node.state.explanation_types import ServiceHealth
 
 
 class VoteRow(Struct):
@@ -127,6 +128,7 @@ class EndpointRow(Struct):
     voted_on: Annotated[
         bool, doc("false without a check, and for a host name whose addresses get the votes")
     ] = True
+    why_not_published: Annotated[str, doc("for people; empty if it is in DNS")] = ""
 
     @property
     def label(self) -> str:
@@ -180,6 +182,8 @@ class ServiceSummary(Struct):
     endpoints: Annotated[list[EndpointRow], doc("each host name is followed by its addresses")]
     hosts: list[HostRow]
     maintenance: MaintenanceRow | None
+    # During an upgrade, ``qdns`` may ask a node that does not send it. It then says nothing on the health.
+    health: ServiceHealth = ServiceHealth("up", "ok", "")
 
     @property
     def counted_endpoints(self) -> list[EndpointRow]:
@@ -220,7 +224,7 @@ class ServiceSummary(Struct):
         return [row for row in self.endpoints if row.host == endpoint.address and row.presence != "gone"]
 
 
-class ServiceRow(ServiceSummary):
+class ServiceRow(ServiceSummary, kw_only=True):
     """A service with its definition."""
 
     definition: Annotated[dict[str, Any], reference("ServiceSpec")]

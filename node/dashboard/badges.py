@@ -7,8 +7,9 @@ from node.api.http.names import read_name
 from node.api_types.zones import DelegationState, DelegationStatus, DsState
 from node.cluster.delegation_checks import DelegationChecks
 from node.monitoring.delegations import delegation_status
-from node.state.endpoints import counted_states, dead_published, drained_keys
-from node.state.state import ServiceState, State, is_catalog, record_values
+from node.state.endpoints import counted_states, drained_keys
+from node.state.service_health import assess_service
+from node.state.state import ServiceState, State, is_catalog
 from node.zone.zone import Zone
 
 Badge = tuple[str, str]
@@ -26,6 +27,7 @@ _DS_BADGES: dict[DsState, Badge] = {
     "missing": ("No DS at the parent", "warn"),
     "wrong": ("Wrong DS", "bad"),
 }
+_SERVICE_TONES = {"critical": "bad", "warning": "warn", "note": "info", "ok": "ok"}
 
 
 def zone_badges(checks: DelegationChecks, state: State, zone_name: str) -> list[Badge]:
@@ -101,18 +103,14 @@ def health_badge(stored: ServiceState) -> Badge:
     if not verdicts:
         return "No endpoints", ""
     text = _count_verdicts(verdicts)
-    if stored.is_down or dead_published(stored):
-        return text, "bad"
-    unresolved = sum(bool(host.unresolved_ms) for host in stored.hosts.values())
-    if unresolved:  # such a name keeps its last addresses for an hour, and they may be up
-        return f"{text}, {unresolved} unresolved", "warn"
-    if stored.hosts and not record_values(stored) and not stored.overrides:
-        return "No address", "bad"
-    if "down" in verdicts:
-        return text, "warn"
-    if "drained" in verdicts:
-        return text, "info"
-    return (text, "ok") if "up" in verdicts else ("Not checked yet", "")
+    health = assess_service(stored)
+    if not health.has_address and "down" not in verdicts:
+        text = f"No address, {text}" if drained else "No address"
+    elif unresolved := sum(bool(host.unresolved_ms) for host in stored.hosts.values()):
+        text += (
+            f", {unresolved} unresolved"  # such a name keeps its last addresses for an hour, and they may be up
+        )
+    return ("Not checked yet", "") if health.state == "checking" else (text, _SERVICE_TONES[health.severity])
 
 
 def _count_verdicts(verdicts: Sequence[str]) -> str:
@@ -123,5 +121,5 @@ def _count_verdicts(verdicts: Sequence[str]) -> str:
 
 
 def count_failing_services(state: State) -> int:
-    """Return the number of services that are down or have an endpoint that is down or unresolved."""
-    return sum(health_badge(stored)[1] in ("bad", "warn") for stored in state.services.values())
+    """Return the number of services whose health is a warning or worse."""
+    return sum(assess_service(stored).severity in ("critical", "warning") for stored in state.services.values())

@@ -13,10 +13,11 @@ from node.dns.tree_walk import NameLocation, NameStatus, enabled_rrset, locate
 from node.state.apply.classes import match_client, unserved_reason
 from node.state.apply.health_evaluation import names_without_records
 from node.state.apply.leases import describe_lease
-from node.state.endpoints import describe_awaited, iter_endpoints
+from node.state.endpoints import iter_endpoints
 from node.state.event_values import format_some
 from node.state.explanation_types import EndpointExplanation, Explanation, Line
 from node.state.service_explanation import delivery_lines, describe_families, explain_publisher, fallback_lines
+from node.state.service_health import assess_service
 from node.state.state import (
     AliasState,
     Publisher,
@@ -384,11 +385,9 @@ def _warning_lines(state: State, publisher: Publisher) -> Iterator[Line]:
     stored = state.services.get(answering_publisher(state, publisher).definition.fqdn)
     if stored is None:
         return
-    if stored.awaited:
-        yield Line(1, describe_awaited(stored))
-    elif stored.fail_open:
-        name = format_name(stored.service.fqdn)
-        yield Line(1, f"fail-open: too few endpoints of {name} are up, so failed ones stay published")
+    health = assess_service(stored)
+    if health.state != "up" or health.awaited:
+        yield Line(1, health.text)
     yield from (Line(1, text) for text in describe_families(stored, stored.published))
 
 

@@ -53,6 +53,7 @@ def _environment(notification: Notification) -> Mapping[str, str]:
         "QDNS_TEXT": _clean(body["text"]),
         "QDNS_SERVICE": _clean(data.get("service", "")),
         "QDNS_ENDPOINT": _clean(data.get("endpoint", "")),
+        "QDNS_ENDPOINT_NAME": _clean(body["endpoint_name"]),
     }
 
 

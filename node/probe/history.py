@@ -13,6 +13,7 @@ from typing import Literal
 from msgspec import Struct
 
 from node.probe.rings import CounterRing, Span, Tracks
+from node.state.service_health import assess_service
 from node.state.state import ServiceState, State
 from node.zone.name import Name
 
@@ -210,9 +211,10 @@ def _present_counters(stored: ServiceState) -> Iterator[tuple[str, int | None]]:
     for address, endpoint in stored.endpoints:
         yield address, {"up": _UP, "down": _DOWN}.get(endpoint.verdict) if is_checked else None
     verdicts = {endpoint.verdict for _, endpoint in stored.endpoints}
+    health = assess_service(stored)
     if stored.is_in_maintenance:
         yield "", _MAINTENANCE
-    elif stored.is_down or stored.fail_open:
+    elif health.severity == "critical" or health.state == "no_address":
         yield "", _DOWN
     elif is_checked and "up" in verdicts:
         yield "", _DEGRADED if "down" in verdicts else _UP

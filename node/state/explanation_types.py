@@ -1,6 +1,63 @@
-"""The form of an explanation. ``qdns explain`` imports it, so this module does not import the State."""
+"""The form of an explanation, and of a service's health. ``qdns`` imports them, so this module has no State."""
+
+from collections.abc import Mapping
+from typing import Annotated, Literal
 
 import msgspec
+from msgspec import Meta
+
+Condition = Literal[
+    "down",
+    "ipv4_down",
+    "failing",
+    "no_address",
+    "degraded",
+    "maintenance",
+    "fallback",
+    "overridden",
+    "checking",
+    "unused",
+    "up",
+]
+HealthSeverity = Literal["critical", "warning", "note", "ok"]
+SEVERITY_OF_CONDITION: Mapping[Condition, HealthSeverity] = {
+    "down": "critical",
+    "ipv4_down": "critical",
+    "failing": "critical",
+    "no_address": "warning",
+    "degraded": "warning",
+    "maintenance": "note",
+    "fallback": "note",
+    "overridden": "note",
+    "checking": "ok",
+    "unused": "ok",
+    "up": "ok",
+}
+"""The worst comes first."""
+
+
+class ServiceHealth(msgspec.Struct, frozen=True):
+    """How a service is, judged by what DNS answers."""
+
+    state: Condition
+    severity: HealthSeverity
+    text: Annotated[str, Meta(description="one sentence for people")]
+    has_address: Annotated[bool, Meta(description="whether clients get any address")] = True
+    fallback: Annotated[
+        tuple[str, ...], Meta(description="the part of the answer that is a fallback, also that of a pool")
+    ] = ()
+    failed: Annotated[
+        tuple[str, ...], Meta(description="the endpoints that are down and have no override")
+    ] = ()
+    dead: Annotated[
+        tuple[str, ...], Meta(description="the endpoints that are in DNS although they are down")
+    ] = ()
+    awaited: Annotated[tuple[str, ...], Meta(description="the endpoints that wait for a first verdict")] = ()
+
+    @property
+    def is_down(self) -> bool:
+        """Whether a failure keeps visitors from all endpoints, at least those without IPv6."""
+        return self.state in ("down", "ipv4_down")
 
 
 class Line(msgspec.Struct, frozen=True):

@@ -25,8 +25,10 @@ from node.health.check import describe_check, describe_hosts, write_check
 from node.health.flap_damping import Hold
 from node.health.hosts import HostState
 from node.health.service import Maintenance, Override, Service
-from node.state.endpoints import current_selection, effective_overrides, iter_endpoints, iter_voted_endpoints
+from node.state.endpoints import effective_overrides, iter_endpoints, iter_voted_endpoints
 from node.state.host_explanation import describe_host, describe_report, host_status, is_outvoted
+from node.state.service_explanation import explain_reason, find_reasons
+from node.state.service_health import assess_service
 from node.state.state import ServiceState, addresses_of
 from node.util.fields import hide_secrets, to_data
 from node.zone.name import format_name
@@ -49,6 +51,7 @@ def service_row(stored: ServiceState) -> ServiceSummary:
         endpoints=list(_iter_endpoint_rows(stored)),
         hosts=[_host_row(name, host) for name, host in stored.hosts.items()],
         maintenance=maintenance_row(stored.maintenance),
+        health=assess_service(stored),
     )
 
 
@@ -100,16 +103,18 @@ def full_row(stored: ServiceState, *, with_secrets: bool = True) -> ServiceRow:
 
 def _iter_endpoint_rows(stored: ServiceState) -> Iterator[EndpointRow]:
     overrides = effective_overrides(stored)
-    reasons = dict(current_selection(stored).reasons)
+    reasons = find_reasons(stored)
     own_overrides = dict(stored.overrides)
     voted = {endpoint.key for endpoint, _ in iter_voted_endpoints(stored)}
     for endpoint, health in iter_endpoints(stored):
         address = endpoint.key
+        is_published = address in stored.published
         yield EndpointRow(
             **dict[str, Any](msgspec.structs.asdict(endpoint), address=address),
             verdict=health.verdict,
-            published=address in stored.published,
-            reason=reasons.get(address, ""),
+            published=is_published,
+            reason=reasons[address],
+            why_not_published="" if is_published else explain_reason(stored, endpoint, health, reasons),
             since_at=format_time(health.at_ms),
             votes=[
                 VoteRow(node, vote.up, vote.latency_ms, vote.evidence, format_time(vote.at_ms), vote.warning)

@@ -46,11 +46,17 @@ def report_verdict(
     """
     service = stored.service
     rule = write_rule(service.rule)
+    if draft.state.format >= 5 and grounds.get("cause") == "no_check" and _is_pool(stored, key):
+        grounds = {**grounds, "cause": "service_up"}
     if after != "up":
         grounds = {**grounds, **maintenance_values(stored)}
         if key in drained_keys(stored):
             grounds["drained"] = "true"  # receivers do not get this event
     endpoint_event(draft, "verdict.changed", service, key, before=before, after=after, rule=rule, **grounds)
+
+
+def _is_pool(stored: ServiceState, key: str) -> bool:
+    return key in stored.hosts and stored.hosts[key].publisher is not None
 
 
 def vote_values(state: EndpointState, voters: Collection[str]) -> dict[str, str]:

@@ -125,11 +125,13 @@ _REPEATED_VERDICTS = {**STILL_DOWN, "hold_ended": "is stable again"}
 def verdict_evidence(values: Values) -> str:
     """Return why a verdict changed, such as ``2 of 3 nodes: HTTP 503``; empty if the values do not say it."""
     if "cause" in values:
+        pool = values.get("host") or values.get("endpoint", "")
         causes = {
             **dict.fromkeys(STILL_DOWN, ""),  # the text of the event says it
             "hold_ended": "its hold for flapping has ended",
             "no_check": "it has no check",
-            "service_down": "that service is down",
+            "service_down": f"the pool {pool} is down",
+            "service_up": f"the pool {pool} has recovered",
             "addresses_up": "one of its addresses is up",
             "addresses_down": "all its addresses are down",
         }

@@ -15,6 +15,7 @@ from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.forms import send
 from tests.support.api.pages import text
 from tests.support.cli.results import RunCommands
+from tests.support.state.problems import service_and_host_problems
 
 NAME = "api.example.org"
 LB = "lb.cloud.example"
@@ -30,7 +31,8 @@ def report(cluster: FakeCluster, host: str = LB, **addresses: str) -> None:
 def problems(cluster: FakeCluster, after_ms: int = 0) -> list[tuple[str, str, str]]:
     state = cluster.state
     now_ms = entry_time_ms(state, state.services[FQDN].index) + after_ms
-    return [(row.code, row.severity, row.subject) for row in find_host_problems(state, now_ms)]
+    rows = service_and_host_problems(state, now_ms)
+    return [(row.code, row.severity, row.subject) for row in rows if row.code != "undecided"]
 
 
 @pytest.fixture(name="created")

@@ -149,7 +149,7 @@ def test_reason_for_withdrawn_endpoint() -> None:
         "192.0.2.2 is published: it is undecided",
     ):
         assert expected in text, text
-    assert "2001:db8::3" not in text
+    assert "2001:db8::3 is" not in text
 
 
 def test_reason_for_override() -> None:
@@ -167,9 +167,8 @@ def test_reason_for_fail_open_and_kept_verdict() -> None:
         cluster.cast(address, False)
     assert "fail-open applies: 0 of 3 counted endpoints are up" in cluster.text("www.example.org")
     short_lines = [line.text for line in explain(cluster.state, WWW, A).lines]
-    assert (
-        "fail-open: too few endpoints of www.example.org are up, so failed ones stay published" in short_lines
-    )
+    kept = "192.0.2.1, 192.0.2.2, 2001:db8::3 stay published"
+    assert f"www.example.org is down: every endpoint is down; {kept}" in short_lines
     assert "192.0.2.1 is published: it is down, but stays published" in cluster.text("www.example.org")
     cluster.do(ClearVotes("n1"))
     cluster.do(ClearVotes("n2"))

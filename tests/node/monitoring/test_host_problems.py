@@ -1,13 +1,14 @@
-"""A service has no A record because the address of its active host name is also a standby."""
+"""Before format 5, a service has no A record if the address of its active host name is also a standby."""
 
 import pytest
+from msgspec.structs import replace
 
 from node.health.terms import OverrideKind
-from node.monitoring.host_problems import find_host_problems
 from node.state.model.command import Command
 from node.state.model.command_types import EndpointKey, SetMaintenance, SetOverrides
 from node.zone.name import from_text
 from tests.support.state.hosts import HostCluster, pool, record, unchecked
+from tests.support.state.problems import service_and_host_problems
 
 WWW = "www.example.org"
 HOST = "host.example.org"
@@ -18,6 +19,7 @@ SERVICE = unchecked(WWW, HOST, STANDBY, mode="active-standby")
 
 def cluster_after(*commands: Command) -> HostCluster:
     cluster = HostCluster()
+    cluster.state = replace(cluster.state, format=4)
     for command in (record(HOST, "A", STANDBY), record(HOST, "AAAA", IPV6), *commands):
         cluster.do(command)
     return cluster
@@ -28,13 +30,14 @@ def override(key: str, kind: OverrideKind) -> SetOverrides:
 
 
 def codes(cluster: HostCluster) -> list[str]:
-    return [problem.code for problem in find_host_problems(cluster.state, cluster.now_ms)]
+    problems = service_and_host_problems(cluster.state, cluster.now_ms)
+    return [problem.code for problem in problems if problem.severity == "critical"]
 
 
 def test_missing_a_record_is_critical() -> None:
     cluster = cluster_after(SERVICE)
     assert cluster.answer(WWW) == IPV6
-    (problem,) = find_host_problems(cluster.state, cluster.now_ms)
+    (problem,) = service_and_host_problems(cluster.state, cluster.now_ms)
     assert problem.severity == "critical"
     assert problem.subject == WWW
     assert problem.effect == "ipv4_down"

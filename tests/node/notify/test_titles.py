@@ -65,7 +65,7 @@ def test_drain_is_not_called_a_recovery() -> None:
     log.vote(A, up=False)
     down = latest(log, "verdict.changed")
     assert down.title == "www.example.org: web1 is down"
-    assert down.data() == Notification("prod", down.event).data()
+    assert down.body() == Notification("prod", down.event).body() | {"endpoint_name": "web1"}
 
     log.do(SetOverrides((EndpointKey(WWW, A),), "drain"))
     log.vote(A, up=True)

@@ -37,7 +37,9 @@ class Observer:
     def state(self, first, second, **fields):
         endpoints = ((FIRST, EndpointState(verdict=first)), (SECOND, EndpointState(verdict=second)))
         state = self.world.state
-        stored = replace(state.services[WWW], endpoints=endpoints, is_down=first == second == "down", **fields)
+        published = tuple(key for key, row in endpoints if row.verdict != "down")
+        is_down = first == second == "down"
+        stored = replace(state.services[WWW], endpoints=endpoints, published=published, is_down=is_down, **fields)
         return replace(state, services=state.services.set(WWW, stored))
 
     def watch(self, seconds, state):
@@ -78,6 +80,13 @@ def test_latency_agrees_with_a_list_of_all_probes(steps, span, last_pause):
         mean_ms = round(sum(good) / len(good)) if good else 0
         expected.append(Cell(count, len(good), mean_ms, max(good, default=0)) if count else None)
     assert observer.history.cells(WWW, FIRST, span) == expected
+
+
+def test_name_without_an_address_is_down_although_its_endpoints_are_up():
+    observer = Observer()
+    state = observer.state("up", "up", overrides=((FIRST, Override("drain")), (SECOND, Override("drain"))))
+    observer.watch(60, replace(state, services=state.services.set(WWW, replace(state.services[WWW], published=()))))
+    assert observer.history.availability(WWW)[-1].state == "down"
 
 
 def test_bars_show_the_worst_state_and_unseen_time_is_unknown():

@@ -79,7 +79,7 @@ def drain(*addresses: str) -> SetOverrides:
     ("fields", "effect"),
     [
         ({}, f"{ONE} stays published"),
-        (WITH_FALLBACK, "its fallback addresses are published"),
+        (WITH_FALLBACK, f"the fallback {THREE} answers"),
         ({"when_down": "nodata"}, "A queries get no address"),
     ],
 )

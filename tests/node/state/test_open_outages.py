@@ -473,4 +473,4 @@ def test_explanation_names_the_wait() -> None:
     of_pool = cluster.explanation(EU)
     assert f"{EU} is still down: it publishes {NEW} unchecked, and waits for a first verdict" in of_pool
     assert "fail-open" not in of_pool
-    assert f"{EU} is not published: its service waits for a first verdict" in cluster.explanation(WWW)
+    assert f"{EU} is not published: the pool {EU} waits for a first verdict" in cluster.explanation(WWW)

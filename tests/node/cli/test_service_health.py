@@ -1,0 +1,40 @@
+"""Commands, pages and metrics agree on how a service is."""
+
+from node.zone.name import from_text
+from tests.support.api.fake_cluster import Api, FakeCluster
+from tests.support.api.pages import text
+from tests.support.cli.results import RunCommands
+
+WWW = "www.example.org"
+EU = "eu.example.org"
+ONE = "192.0.2.1"
+TWO = "192.0.2.2"
+
+
+def test_all_views_show_a_name_without_an_address(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    run_commands(f"endpoint drain {WWW}/* --allow-empty")
+    sentence = f"{WWW} has no address: every endpoint is drained or forced down"
+    api = Api(cluster)
+    assert api.get(f"/v1/services/{WWW}").json()["health"]["state"] == "no_address"
+    assert sentence in text(api.get(f"/services/{WWW}").text)
+    assert sentence in run_commands(f"service show {WWW}")[0].out
+    assert "(no address)" in run_commands("service list")[0].out
+    assert run_commands("status")[0].out.startswith(f"{WWW} is without an address. Cluster")
+    assert f'qdns_service_no_address{{service="{WWW}"}} 1' in api.get("/metrics").text
+    assert f'qdns_service_down{{service="{WWW}"}} 0' in api.get("/metrics").text
+
+
+def test_metric_says_that_a_service_is_down_beside_a_drained_endpoint(
+    run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    run_commands(f"service create {EU} {ONE} {TWO} --check tcp://{{}}:80")
+    for address in (ONE, TWO):
+        cluster.vote(address, True, fqdn=from_text(EU))
+    run_commands(f"endpoint drain {EU}/{TWO}")
+    cluster.vote(ONE, False, fqdn=from_text(EU))
+    assert f'qdns_service_down{{service="{EU}"}} 1' in Api(cluster).get("/metrics").text
+
+
+def test_service_show_says_why_an_endpoint_that_is_up_is_not_in_dns(run_commands: RunCommands) -> None:
+    run_commands(f"service create {EU} {ONE} {TWO} --check none --max-answers 1")
+    assert f"{TWO} is not in DNS: other endpoints come first" in run_commands(f"service show {EU}")[0].out

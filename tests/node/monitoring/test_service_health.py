@@ -1,0 +1,323 @@
+"""One function says how a service is, and all views show its result."""
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from node.api_types.builders.services import service_row
+from node.api_types.problems import StatusProblem
+from node.cli.status_view import in_dns
+from node.dashboard.badges import health_badge
+from node.dns.explain import explain
+from node.health.check import Check
+from node.health.flap_damping import Failback
+from node.health.service import Endpoint, IpAddress
+from node.health.terms import OverrideKind
+from node.monitoring.service_problems import find_service_problems
+from node.state.endpoints import current_selection
+from node.state.explanation_types import ServiceHealth
+from node.state.model.command import CastVotes, HealthVote, PutService
+from node.state.model.command_types import EndpointKey, SetMaintenance, SetOverrides
+from node.state.notification import Notification
+from node.state.service_explanation import find_reasons
+from node.state.service_health import assess_service
+from node.state.state import Event, ServiceState, newest_events
+from node.state.texts.events import event_text
+from node.zone.name import from_text
+from node.zone.rrset import A
+from tests.support.state.hosts import NODES, HostCluster, pool, record, unchecked
+from tests.support.state.problems import service_and_host_problems
+
+WWW = "www.example.org"
+EU = "eu.example.org"
+HOST = "host.example.org"
+ONE = "192.0.2.1"
+TWO = "192.0.2.2"
+NEW = "192.0.2.3"
+SORRY = "198.51.100.1"
+WITH_FALLBACK: dict[str, Any] = {"fallback": (IpAddress(SORRY),), "when_down": "fallback"}
+DATABASE: dict[str, Any] = {"when_down": "last_good"}
+
+
+class Site(HostCluster):
+    """A cluster with a service whose two endpoints are up."""
+
+    def __init__(self, name: str = WWW, **fields: Any) -> None:
+        super().__init__()
+        self.name = name
+        self.do(pool(name, ONE, TWO, **fields))
+        for key in (ONE, TWO):
+            self.vote(name, key, up=True)
+
+    def fail(self, *keys: str, **facts: bool) -> None:
+        for key in keys:
+            for node in NODES:
+                self.do(CastVotes(node, (HealthVote(from_text(self.name), key, False, **facts),)))
+
+    def override(self, kind: OverrideKind, *keys: str) -> None:
+        self.do(
+            SetOverrides(tuple(EndpointKey(from_text(self.name), key) for key in keys), kind), allow_empty=True
+        )
+
+    @property
+    def stored(self) -> ServiceState:
+        return self.state.services[from_text(WWW)]
+
+    @property
+    def health(self) -> ServiceHealth:
+        return assess_service(self.stored)
+
+    def problems(self, after_s: int = 0) -> list[StatusProblem]:
+        problems = service_and_host_problems(self.state, self.now_ms + 1000 * after_s)
+        return [problem for problem in problems if problem.subject == WWW and problem.severity != "note"]
+
+    def codes(self, after_s: int = 0) -> list[tuple[str, str]]:
+        return [(problem.code, problem.severity) for problem in self.problems(after_s)]
+
+    def why(self, key: str) -> str:
+        return next(row.why_not_published for row in service_row(self.stored).endpoints if row.address == key)
+
+    def explanation(self) -> str:
+        explanation = explain(self.state, from_text(WWW), A)
+        lines = [*explanation.lines, *(line for row in explanation.endpoints for line in row.lines)]
+        return "\n".join(line.text for line in lines)
+
+    def last_verdict(self) -> Event:
+        events = (event for event in newest_events(self.state) if event.kind == "verdict.changed")
+        return next(event for event in events if event.data["service"] == f"{WWW}.")
+
+
+# --- the states -----------------------------------------------------------------------------------
+
+STORIES: dict[str, tuple[dict[str, Any], Callable[[Site], object], str, str]] = {
+    "up": ({}, lambda site: None, "ok", "is up"),
+    "degraded": ({}, lambda site: site.fail(ONE), "warning", "is degraded: 1 of 2 endpoints are down"),
+    "down": (
+        WITH_FALLBACK,
+        lambda site: site.fail(ONE, TWO),
+        "critical",
+        f"is down: every endpoint is down; the fallback {SORRY} answers",
+    ),
+    "overridden": ({}, lambda site: site.override("down", ONE), "note", "has drained or forced endpoints"),
+    "no_address": (
+        {},
+        lambda site: site.override("drain", ONE, TWO),
+        "warning",
+        "has no address: every endpoint is drained or forced down",
+    ),
+    "fallback": (
+        WITH_FALLBACK,
+        lambda site: site.override("drain", ONE, TWO),
+        "note",
+        f"is not served by its endpoints: the fallback {SORRY} answers",
+    ),
+    "maintenance": (
+        {},
+        lambda site: site.do(SetMaintenance(from_text(WWW), True)),
+        "note",
+        "is in maintenance",
+    ),
+}
+
+
+@pytest.mark.parametrize("state", STORIES)
+def test_state_of_a_service(state: str) -> None:
+    fields, act, severity, statement = STORIES[state]
+    site = Site(**fields)
+    act(site)
+    assert site.health.state == state
+    assert site.health.severity == severity
+    assert site.health.text == f"{WWW} {statement}"
+
+
+def test_new_service_waits_for_its_first_verdict() -> None:
+    site = Site(EU)
+    site.do(pool(WWW, NEW))
+    assert site.health.state == "checking"
+    assert site.health.text == f"{WWW} is not checked yet: it waits for a first verdict on {NEW}"
+
+
+@pytest.mark.parametrize("kind", ["drain", "down"])
+def test_name_without_an_address_is_a_warning(kind: OverrideKind) -> None:
+    site = Site()
+    site.override(kind, ONE)
+    assert site.codes() == []
+    site.override(kind, TWO)
+    assert site.codes() == [("no_address", "warning")]
+    assert not site.stored.is_down
+    assert f"{WWW} has no address" in site.explanation()
+    assert health_badge(site.stored)[1] == "warn"
+
+
+def test_name_without_an_address_in_maintenance_has_the_code_that_is_not_sent() -> None:
+    site = Site()
+    site.do(SetMaintenance(from_text(WWW), True))
+    site.override("drain", ONE, TWO)
+    assert site.codes() == [("down_in_maintenance", "warning")]
+
+
+@pytest.mark.parametrize("answer", ["addresses", "cname"])
+def test_service_whose_only_pool_is_drained_has_no_address(answer: str) -> None:
+    site = Site(EU)
+    site.do(unchecked(WWW, EU, answer=answer))
+    site.override("drain", ONE, TWO)
+    assert site.codes() == [("no_address", "warning")]
+
+
+def test_fallback_behind_drains_is_a_note() -> None:
+    site = Site(**WITH_FALLBACK)
+    site.override("drain", ONE, TWO)
+    problems = find_service_problems(site.state, service_row(site.stored), site.stored, site.now_ms)
+    assert ("fallback_answers", "note") in [(problem.code, problem.severity) for problem in problems]
+    assert in_dns(service_row(site.stored)) == "0 of 2 (fallback)"
+
+
+def test_fallback_that_works_as_an_endpoint_is_not_called_a_fallback() -> None:
+    site = Site(fallback=(IpAddress(TWO),), when_down="fallback")
+    site.fail(ONE)
+    assert site.health.fallback == ()
+
+
+def test_fallback_of_a_pool_is_named() -> None:
+    site = Site(EU, **WITH_FALLBACK)
+    site.do(unchecked(WWW, EU))
+    site.override("drain", ONE, TWO)
+    assert site.health.fallback == (SORRY,)
+    assert site.health.awaited == ()
+
+
+def test_outage_names_the_fallback_and_the_wait() -> None:
+    site = Site(**WITH_FALLBACK)
+    site.fail(ONE, TWO)
+    site.do(pool(WWW, ONE, TWO, NEW, **WITH_FALLBACK))
+    wait = f"it waits for a first verdict on {NEW}; the fallback {SORRY} answers"
+    assert site.health.text == f"{WWW} is still down: {wait}"
+
+
+def test_wait_for_a_manual_failback_is_degraded() -> None:
+    site = Site(failback=Failback("manual"))
+    site.fail(ONE)
+    site.vote(WWW, ONE, up=True)
+    assert site.health.state == "degraded"
+    assert site.why(ONE) == "it is up again, but on hold"
+
+
+# --- verdicts that are overdue --------------------------------------------------------------------
+
+
+def test_first_heartbeat_is_overdue_only_after_its_limit() -> None:
+    site = Site(EU)
+    site.do(pool(WWW, NEW, check=Check("push", 0, lease_s=600)))
+    assert site.codes(after_s=590) == []
+    assert site.codes(after_s=700) == [("undecided", "warning")]
+
+
+def test_unchecked_service_has_no_overdue_verdict() -> None:
+    site = Site(EU, **WITH_FALLBACK)
+    site.do(unchecked(WWW, EU, NEW))
+    site.override("drain", ONE, TWO)
+    assert site.codes(after_s=700) == []
+    assert site.why(SORRY) == f"the pool {EU} publishes only a fallback, so it is only a last resort"
+
+
+# --- why an endpoint is not in DNS ----------------------------------------------------------------
+
+
+@pytest.mark.parametrize("when_down", ["auto", "last_good", "nodata"])
+@pytest.mark.parametrize("fields", [{}, {"mode": "active-standby"}, {"max_answers": 1}], ids=str)
+@pytest.mark.parametrize("other", [TWO, "2001:db8::2", HOST])
+def test_shortcut_gives_the_reasons_of_the_selection(
+    when_down: str, fields: dict[str, Any], other: str
+) -> None:
+    site = Site(EU)
+    site.do(record(HOST, "A", ONE, NEW))
+    site.do(pool(WWW, ONE, other, when_down=when_down, **fields))
+    second = NEW if other == HOST else other
+    for key, up in ((ONE, True), (second, True), (ONE, False), (second, False), (ONE, True)):
+        site.vote(WWW, key, up=up)
+        assert find_reasons(site.stored) == dict(current_selection(site.stored).reasons)
+
+
+@pytest.mark.parametrize(
+    ("fields", "cause"),
+    [
+        ({"mode": "active-standby"}, "it is a standby with priority 2"),
+        ({"max_answers": 1}, "an answer has at most 1 endpoint"),
+    ],
+)
+def test_standby_is_explained(fields: dict[str, Any], cause: str) -> None:
+    site = Site(**fields)
+    assert site.why(ONE) == ""
+    assert site.why(TWO) == f"other endpoints come first; {cause}"
+
+
+def test_foreign_certificate_is_explained() -> None:
+    site = Site()
+    site.fail(ONE, is_foreign=True, accepts_connections=True)
+    site.fail(TWO)
+    assert "may be a stranger's server" in site.why(ONE)
+    assert "accepts no connections" not in site.explanation()
+
+
+def test_newcomer_beside_a_replica_is_explained() -> None:
+    site = Site(**DATABASE)
+    site.fail(TWO, accepts_connections=True)
+    site.fail(ONE)
+    site.do(pool(WWW, ONE, TWO, NEW, **DATABASE))
+    assert "beside a server that may be a replica" in site.why(NEW)
+
+
+def test_empty_answer_beside_a_replica_is_explained() -> None:
+    site = Site(**DATABASE)
+    site.fail(TWO, accepts_connections=True)
+    site.override("drain", ONE)
+    cause = "because last_good does not move to a server that may be a replica"
+    assert site.health.text.endswith(f"no address is published, {cause}")
+    assert f"no records are published, {cause}" in site.explanation()
+
+
+def test_dead_fallback_that_is_left_out_is_explained() -> None:
+    site = Site(fallback=(IpAddress(ONE),), when_down="fallback")
+    site.override("drain", ONE)
+    site.fail(ONE, TWO)
+    assert f"the fallback {ONE} is left out" in site.explanation()
+    assert "every counted endpoint is down: the last published addresses stay" in site.explanation()
+
+
+def test_drained_fallback_that_answers_is_explained() -> None:
+    site = Site(fallback=(IpAddress(ONE),), when_down="fallback")
+    site.override("drain", ONE)
+    site.fail(TWO)
+    assert f"{ONE} is published: it is drained, but it answers as the fallback" in site.explanation()
+
+
+# --- messages -------------------------------------------------------------------------------------
+
+
+def test_messages_name_the_pool_that_is_down() -> None:
+    site = Site(EU)
+    site.do(unchecked(WWW, EU, NEW))
+    site.fail(ONE, TWO)
+    assert event_text(site.last_verdict()) == f"up -> down (the pool {EU} is down)"
+    assert [problem.text for problem in site.problems()] == [f"{WWW} {EU} is withdrawn: the pool {EU} is down"]
+
+
+@pytest.mark.parametrize(("format_", "cause"), [(4, "it has no check"), (5, f"the pool {EU} has recovered")])
+def test_recovered_pool_is_the_cause(format_: int, cause: str) -> None:
+    site = Site(EU)
+    site.state = replace(site.state, format=format_)
+    site.do(unchecked(WWW, EU, NEW))
+    site.fail(ONE, TWO)
+    site.vote(EU, ONE, up=True)
+    assert event_text(site.last_verdict()) == f"down -> up ({cause})"
+
+
+@pytest.mark.parametrize(("key", "name"), [(ONE, "web1"), (TWO, "")])
+def test_webhook_has_the_name_of_the_endpoint(key: str, name: str) -> None:
+    site = Site()
+    endpoints = (Endpoint(IpAddress(ONE), name="web1"), Endpoint(IpAddress(TWO)))
+    site.do(PutService(replace(site.stored.service, endpoints=endpoints)))
+    site.fail(key)
+    assert Notification("prod", site.last_verdict(), state=site.state).body()["endpoint_name"] == name

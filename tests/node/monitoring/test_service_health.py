@@ -293,6 +293,26 @@ def test_drained_fallback_that_answers_is_explained() -> None:
     assert f"{ONE} is published: it is drained, but it answers as the fallback" in site.explanation()
 
 
+def test_drain_and_force_are_both_shown() -> None:
+    site = Site()
+    site.override("down", ONE)
+    site.override("drain", ONE)
+    notes = service_and_host_problems(site.state, site.now_ms)
+    assert [note.code for note in notes] == ["drained", "forced"]
+    assert site.why(ONE) == "it is drained and forced down"
+    assert "forced down since" in site.explanation()
+
+
+def test_running_and_planned_maintenance_are_both_shown() -> None:
+    site = Site()
+    site.do(SetMaintenance(from_text(WWW), True))
+    site.do(SetMaintenance(from_text(WWW), True, from_ms=site.now_ms + 3_600_000))
+    running, planned = service_and_host_problems(site.state, site.now_ms)
+    assert (running.code, planned.code) == ("maintenance", "maintenance_planned")
+    assert "off" not in planned.next
+    assert "maintenance planned from" in site.explanation()
+
+
 # --- messages -------------------------------------------------------------------------------------
 
 

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from node.health.service import Maintenance
+from node.health.service import Maintenance, Override
 from node.probe import history as history_module
 from node.probe import history_recorder
 from node.probe.history import LATENCY_SPANS, Cell, History, uptime_percent
@@ -39,7 +39,9 @@ class Observer:
         state = self.world.state
         published = tuple(key for key, row in endpoints if row.verdict != "down")
         is_down = first == second == "down"
-        stored = replace(state.services[WWW], endpoints=endpoints, published=published, is_down=is_down, **fields)
+        stored = replace(
+            state.services[WWW], endpoints=endpoints, published=published, is_down=is_down, **fields
+        )
         return replace(state, services=state.services.set(WWW, stored))
 
     def watch(self, seconds, state):
@@ -84,8 +86,12 @@ def test_latency_agrees_with_a_list_of_all_probes(steps, span, last_pause):
 
 def test_name_without_an_address_is_down_although_its_endpoints_are_up():
     observer = Observer()
-    state = observer.state("up", "up", overrides=((FIRST, Override("drain")), (SECOND, Override("drain"))))
-    observer.watch(60, replace(state, services=state.services.set(WWW, replace(state.services[WWW], published=()))))
+    state = observer.state(
+        "up", "up", overrides=((FIRST, Override("drain", 1, 1)), (SECOND, Override("drain", 1, 1)))
+    )
+    observer.watch(
+        60, replace(state, services=state.services.set(WWW, replace(state.services[WWW], published=())))
+    )
     assert observer.history.availability(WWW)[-1].state == "down"
 
 

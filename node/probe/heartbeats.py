@@ -9,7 +9,7 @@ An endpoint may send its heartbeats to any node. So the nodes vote by four rules
 3. Without an up vote, a node votes down: at once if the up vote was replaced by a down vote, else after a lease without
    a heartbeat. Then the service's rule decides, as for other checks.
 4. If a node fails and its up vote is cleared, the down votes are cleared too, and all nodes wait for a whole lease. So
-   the endpoint has time to use another node.
+   the endpoint has time to use another node. The same holds if it restarts; see rule 5 of ``node.probe.voter``.
 
 So most heartbeats need no log entry.
 """

@@ -13,7 +13,6 @@ from node.api.review import (
     mail_policies,
     no_undo,
     other_servers,
-    pools,
     pruning,
     receivers,
     records,
@@ -89,8 +88,6 @@ RULES = (
     ReviewRule("empty_name_elsewhere", other_servers.iter_wildcard_warnings, is_for_records=True),
     ReviewRule("service_affected", effects.effect_warnings, is_for_records=True),
     ReviewRule("last_good", effects.iter_last_good_warnings, is_for_records=True),
-    ReviewRule("drained_fallback", pools.iter_fallback_warnings),
-    ReviewRule("pool_risk", pools.iter_pool_warnings),
     ReviewRule("zone_check", records.iter_check_warnings, is_for_records=True),
 )
 

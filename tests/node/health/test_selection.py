@@ -3,10 +3,12 @@
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
+from node.health.check import Check
 from node.health.fail_open import FailOpen
 from node.health.flap_damping import Failback
-from node.health.selection import EndpointFacts, Selection, family_service, select, split_families
+from node.health.selection import EndpointFacts, Selection, family_service, infer_holds, select, split_families
 from node.health.service import HostName
 from tests.support.state.machine import service
 
@@ -27,6 +29,7 @@ PUBLISHED_FALLBACK = FALLBACK | {"fallback": (A,)}
 NAMED_FALLBACK = {"when_down": "fallback", "fallback": (HostName(CDN),)}
 CNAME = {"answer": "cname"}
 WEIGHTED = {"selection": "weighted"}
+LAST_GOOD = {"when_down": "last_good"}
 SEPARATE = {"separate_families": True}
 
 
@@ -40,6 +43,14 @@ def down(key: str, **facts: Any) -> EndpointFacts:
 
 def busy(key: str, **facts: Any) -> EndpointFacts:
     return down(key, accepts_connections=True, **facts)
+
+
+def replica(key: str, **facts: Any) -> EndpointFacts:
+    return busy(key, is_listening=True, **facts)
+
+
+def foreign(key: str, **facts: Any) -> EndpointFacts:
+    return busy(key, is_foreign=True, **facts)
 
 
 def new(key: str) -> EndpointFacts:
@@ -168,7 +179,36 @@ CASES: dict[str, tuple[dict[str, Any], list[EndpointFacts], list[str]]] = {
     "13 no endpoint waits": (PUBLISHED_FALLBACK, [up(B, override="drain"), up(IPV6)], [IPV6]),
     "13 IPv6 is enough": (STANDBY | PUBLISHED_FALLBACK, [up(IPV6), up(B, priority=2)], [IPV6]),
     # docs/limitations.md lists this under "Dead servers that stay in DNS".
-    "13 not during fail-open": (TWO | FALLBACK, [down(A), up(IPV6)], [A, IPV6]),
+    "14": ({}, [down(A), foreign(B)], [A]),
+    "14 beside one that is up": (TWO, [up(A), foreign(B)], [A]),
+    "14 no other": ({}, [up(A, override="drain"), foreign(B)], [B]),
+    "14 wrong check": ({}, [foreign(A), foreign(B), down(C)], [A, B]),
+    "14 forced up": ({}, [up(A), foreign(B, override="up")], [A, B]),
+    "15 newcomer": (LAST_GOOD, [down(A), replica(B), new(C)], [A]),
+    "15 newcomer without a replica": (LAST_GOOD, [down(A), down(B), new(C)], [C]),
+    "15 newcomer that cannot be checked": (
+        LAST_GOOD,
+        [down(A), replica(B), EndpointFacts(C, is_new=True, is_uncheckable=True)],
+        [C],
+    ),
+    "15 new address of the same server": (
+        LAST_GOOD,
+        [EndpointFacts(C, is_new=True, host="lb.test"), replica(B)],
+        [C],
+    ),
+    "15 without the last server": (LAST_GOOD, [down(A, override="drain"), replica(B)], []),
+    "15 without a replica": (LAST_GOOD, [down(A, override="drain"), down(B)], [B]),
+    "15 drained replica": (LAST_GOOD, [down(A), replica(B, override="drain"), new(C)], [C]),
+    "15 only server": (LAST_GOOD, [replica(B)], [B]),
+    "15 promoted": (LAST_GOOD, [down(A), replica(B), up(C)], [C]),
+    "15 beside IPv6": (LAST_GOOD, [replica(B), up(IPV6)], [B, IPV6]),
+    "16": (TWO | FALLBACK, [down(A), up(IPV6)], [IPV6, C]),
+    "16 without a fallback": (TWO, [down(A), up(IPV6)], [A, IPV6]),
+    "16 standby by weight": (
+        HALF | WEIGHTED,
+        [down(A), down(C), down(OTHER_IPV6), up(B, weight=0), up(IPV6)],
+        [OTHER_IPV6, B, IPV6],
+    ),
     "uncheckable": (FALLBACK, [down(A), unchecked(IPV6)], [C]),
     "uncheckable beside one that is up": ({}, [down(A), up(B), unchecked(IPV6)], [B, IPV6]),
     "uncheckable IPv4": (FALLBACK, [unchecked(A), down(IPV6)], [C]),
@@ -238,3 +278,28 @@ def test_each_endpoint_counts_once() -> None:
 def test_separate_families_are_like_two_services() -> None:
     assert split_families(service(A, IPV6, **SEPARATE)) == (service(A), service(IPV6))
     assert family_service(service(A, IPV6, **SEPARATE), IPV6) == service(IPV6)
+
+
+def test_server_that_fails_a_program_may_be_a_replica() -> None:
+    """Rule 15."""
+    definition = replace(service(A, B, **LAST_GOOD), check=Check("exec", 0))
+    assert select(definition, [down(A, override="drain"), down(B)], last=[A]).published == ()
+
+
+@pytest.mark.parametrize(("format_", "is_down"), [(4, False), (5, True)])
+def test_service_with_only_failed_newcomers_is_down(format_: int, is_down: bool) -> None:
+    """Rule 17."""
+    definition = service(IPV6, when_down="fallback", fallback=(OTHER_IPV6,))
+    assert select(definition, [down(IPV6, is_new=True)], format_=format_).is_down is is_down
+
+
+def test_verdict_from_before_an_undrain_takes_no_service_down() -> None:
+    definition = service(IPV6, when_down="fallback", fallback=(OTHER_IPV6,))
+    assert not select(definition, [down(IPV6, is_new=True, is_outdated=True)]).is_down
+
+
+@pytest.mark.parametrize(("others", "hold"), [([], "failback"), ([up(OTHER_IPV6)], None)])
+def test_address_that_cannot_be_checked_shares_the_hold(others: list[EndpointFacts], hold: str | None) -> None:
+    """Rule 18."""
+    first, *_ = infer_holds([unchecked(A), up(IPV6, hold="failback"), *others])
+    assert first.hold == hold

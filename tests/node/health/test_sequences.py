@@ -115,6 +115,7 @@ class Moment:
                 stored.is_down,
                 stored.is_only_ipv4_down,
                 stored.has_lost_ipv4,
+                *((host.is_down, host.awaits_verdict, host.is_fallback) for host in stored.hosts.values()),
             ]
             for _, row in stored.endpoints:
                 facts += [row.verdict, row.is_new, row.has_failed, row.hold and row.hold.kind, len(row.changes)]
@@ -253,11 +254,14 @@ def check_pages(before: Moment, after: Moment) -> None:
         assert after.has_event("service.down", service=to_text(WWW)) == after.is_down
 
 
-def check_outer_service_follows(_: Moment, after: Moment) -> None:
+def check_outer_service_follows(before: Moment, after: Moment) -> None:
+    was_on_fallback = before.answer(SHOP) == {SHOP_FALLBACK}
     if after.is_down:
         assert after.answer(SHOP) == {SHOP_FALLBACK}
-    elif after.ipv4_answer():
+    elif after.serves(ONE) or (after.ipv4_answer() and not was_on_fallback):
         assert after.answer(SHOP) == after.answer()
+    elif after.ipv4_answer() and before.state.services[SHOP].is_down:  # a pool that has failed needs evidence
+        assert after.answer(SHOP) == {SHOP_FALLBACK}
 
 
 IPV4_PROMISES = (
@@ -351,15 +355,17 @@ def test_manual_failback_follows_a_hold_for_flapping() -> None:
     assert flapping.wait_for_holds().hold(ONE) == "failback"
 
 
-def test_drain_replaces_the_wait_for_a_timed_failback() -> None:
+def test_timed_failback_follows_a_drain() -> None:
     moment = start_with_standby(Failback("after", HOLD_MS), None)
     drained = moment.stop_or_start(ONE).drain_or_undrain(ONE)
-    assert drained.stop_or_start(ONE).drain_or_undrain(ONE).probe(ONE).serves(ONE)
+    undrained = drained.stop_or_start(ONE).drain_or_undrain(ONE).probe(ONE)
+    assert undrained.answer() == {TWO}
+    assert undrained.wait_for_holds().serves(ONE)
 
 
-def test_hold_for_flapping_replaces_the_wait_for_a_timed_failback() -> None:
-    flapping = (
-        start_with_standby(Failback("after", 10 * HOLD_MS), FLAP_LIMIT).stop_or_start(ONE).stop_or_start(ONE)
-    )
+def test_timed_failback_follows_a_hold_for_flapping() -> None:
+    flapping = start_with_standby(Failback("after", HOLD_MS), FLAP_LIMIT).stop_or_start(ONE).stop_or_start(ONE)
     assert flapping.hold(ONE) == "flapping"
-    assert flapping.wait_for_holds().serves(ONE)
+    waiting = flapping.wait_for_holds()
+    assert waiting.answer() == {TWO}
+    assert waiting.wait_for_holds().serves(ONE)

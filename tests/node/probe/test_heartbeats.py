@@ -111,6 +111,35 @@ def test_endpoint_without_heartbeat_after_node_failure() -> None:
     run(script)
 
 
+async def restart(world: World, node: str) -> None:
+    """Replace a node's prober. The cluster has not missed the node, so its votes stay."""
+    await world.probers.pop(node).stop()
+    await world.prober(node).start()
+
+
+def test_node_that_keeps_restarting_does_not_keep_a_dead_endpoint_up() -> None:
+    async def script(world: World) -> None:
+        await send_heartbeats(world, 60, "ns1")
+        for _ in range(3):
+            await restart(world, "ns1")
+            await asyncio.sleep(10)
+        assert verdict(world) == "down"
+        await world.probers["ns1"].stop()
+
+    run(script)
+
+
+def test_restart_leaves_the_endpoint_its_whole_lease() -> None:
+    async def script(world: World) -> None:
+        await send_heartbeats(world, 60, "ns1")
+        await restart(world, "ns1")
+        await asyncio.sleep(18)
+        assert verdict(world) == "up"
+        await world.probers["ns1"].stop()
+
+    run(script)
+
+
 def test_endpoint_that_changes_node_stays_up() -> None:
     """The first node votes down when the lease ends, and the next heartbeat removes that vote."""
 

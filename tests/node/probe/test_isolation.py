@@ -350,9 +350,14 @@ ACTIVE = "192.0.2.1"
 STANDBY = "192.0.2.2"
 
 
-def with_standby(*others, **fields):
+MANUAL = Failback("manual")
+TIMED = Failback("after", 3_600_000)
+"""Unlike a manual failback, this ignores a blind outage even if the standby returns first."""
+
+
+def with_standby(*others, failback=MANUAL, **fields):
     endpoints = Endpoint(ACTIVE, priority=1), Endpoint(STANDBY, priority=2)
-    www = service("www", mode="active-standby", failback=Failback("manual"), **fields)
+    www = service("www", mode="active-standby", failback=failback, **fields)
     return World(replace(www, endpoints=endpoints), *others)
 
 
@@ -376,9 +381,9 @@ OTHER_SERVICES = pytest.mark.parametrize("others", [(), (service("b", "198.51.10
 
 @OTHER_SERVICES
 @pytest.mark.parametrize("seconds", [8, 30])
-@pytest.mark.parametrize("late_s", [0, 8])
-def test_lost_uplink_starts_no_hold(others, seconds, late_s):
-    world = with_standby(*others, flap_limit=FlapLimit(2))
+@pytest.mark.parametrize(("late_s", "failback"), [(0, MANUAL), (8, TIMED)], ids=["0", "8"])
+def test_lost_uplink_starts_no_hold(others, seconds, late_s, failback):
+    world = with_standby(*others, failback=failback, flap_limit=FlapLimit(2))
 
     async def script(_):
         await asyncio.sleep(20)
@@ -386,6 +391,19 @@ def test_lost_uplink_starts_no_hold(others, seconds, late_s):
 
     run_probers(world, script, *NODES)
     assert published_and_holds(world) == ((ACTIVE,), [])
+
+
+@OTHER_SERVICES
+@pytest.mark.parametrize(("late", "expected"), [(ACTIVE, ((STANDBY,), [ACTIVE])), (STANDBY, ((ACTIVE,), []))])
+def test_manual_failback_follows_a_power_cut_if_the_standby_is_back_first(others, late, expected):
+    world = with_standby(*others)
+
+    async def script(_):
+        await asyncio.sleep(20)
+        await lose_uplink(world, 30, late=late)
+
+    run_probers(world, script, *NODES)
+    assert published_and_holds(world) == expected
 
 
 @OTHER_SERVICES
@@ -455,19 +473,20 @@ def test_outage_that_outlasts_a_lost_uplink_starts_a_hold(others):
     assert published_and_holds(world) == ((STANDBY,), [ACTIVE])
 
 
-def test_lost_uplink_starts_no_hold_in_a_service_of_services():
+@pytest.mark.parametrize(("failback", "late_s"), [(MANUAL, 0), (TIMED, 8)])
+def test_lost_uplink_starts_no_hold_in_a_service_of_services(failback, late_s):
     world = World(service("fra", ACTIVE), service("nyc", STANDBY))
     world.do(PutZone(ZONE, SETTINGS))
     pools = (
         Endpoint(HostName("fra.example.test"), priority=1),
         Endpoint(HostName("nyc.example.test"), priority=2),
     )
-    www = service("www", check=NO_CHECK, mode="active-standby", failback=Failback("manual"))
+    www = service("www", check=NO_CHECK, mode="active-standby", failback=failback)
     world.put(replace(www, endpoints=pools))
 
     async def script(_):
         await asyncio.sleep(20)
-        await lose_uplink(world, 30)
+        await lose_uplink(world, 30, late_s=late_s)
         assert published_and_holds(world) == (("fra.example.test", ACTIVE), [])
         await lose_uplink(world, 30, late_s=RECOVERY_S + 10)
         assert published_and_holds(world) == (("nyc.example.test", STANDBY), ["fra.example.test"])
@@ -475,7 +494,8 @@ def test_lost_uplink_starts_no_hold_in_a_service_of_services():
     run_probers(world, script, *NODES)
 
 
-def test_lost_uplink_starts_no_hold_for_the_addresses_of_host_names():
+@pytest.mark.parametrize(("failback", "late_s"), [(MANUAL, 0), (TIMED, 8)])
+def test_lost_uplink_starts_no_hold_for_the_addresses_of_host_names(failback, late_s):
     world = World()
     world.do(PutZone(ZONE, SETTINGS))
     for label, address in (("fra", ACTIVE), ("nyc", STANDBY)):
@@ -485,11 +505,11 @@ def test_lost_uplink_starts_no_hold_for_the_addresses_of_host_names():
         Endpoint(HostName("fra.example.test"), priority=1),
         Endpoint(HostName("nyc.example.test"), priority=2),
     )
-    world.put(replace(service("www", mode="active-standby", failback=Failback("manual")), endpoints=names))
+    world.put(replace(service("www", mode="active-standby", failback=failback), endpoints=names))
 
     async def script(_):
         await asyncio.sleep(20)
-        await lose_uplink(world, 30)
+        await lose_uplink(world, 30, late_s=late_s)
 
     run_probers(world, script, *NODES)
     assert published_and_holds(world) == (("fra.example.test", ACTIVE), [])
@@ -547,7 +567,9 @@ def test_standby_that_fails_its_exec_check_until_it_takes_over_does_not_prevent_
 
 @pytest.mark.parametrize("is_uplink_lost", [True, False])
 def test_missing_heartbeats_start_a_hold_unless_the_uplink_was_lost(is_uplink_lost):
-    world = with_standby(service("b", "198.51.100.1", "198.51.100.2"), check=Check("push", 0, lease_s=20))
+    world = with_standby(
+        service("b", "198.51.100.1", "198.51.100.2"), failback=TIMED, check=Check("push", 0, lease_s=20)
+    )
 
     async def send_heartbeats(seconds, *addresses):
         for _ in range(seconds):
@@ -568,7 +590,7 @@ def test_missing_heartbeats_start_a_hold_unless_the_uplink_was_lost(is_uplink_lo
 
 
 def test_uplink_that_returns_for_a_moment_starts_no_hold():
-    world = with_standby()
+    world = with_standby(failback=TIMED)
 
     async def script(_):
         await asyncio.sleep(20)

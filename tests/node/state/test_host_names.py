@@ -580,6 +580,8 @@ def test_a_cname_leaves_a_pool_whose_endpoints_are_all_drained(cluster):
     cluster.do(SetOverrides(drained, "drain"), allow_empty=True)
     assert cluster.answer(WWW) == nyc
     cluster.do(ClearOverrides(drained))
+    assert cluster.answer(WWW) == nyc
+    cluster.vote(fra, ONE, up=True)
     assert cluster.answer(WWW) == fra
 
 

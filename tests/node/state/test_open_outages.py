@@ -16,6 +16,7 @@ from node.state.model.command_types import EndpointKey, SetOverrides, WithdrawnV
 from node.state.state import ServiceState
 from node.zone.name import from_text
 from node.zone.rrset import A
+from raft.formats import FORMAT
 from tests.support.state.hosts import LB, NODES, HostCluster, alias, pool, record, unchecked, unvalidated
 
 EU = "eu.example.org"
@@ -39,7 +40,7 @@ ALERTS = ("service.down", "service.up", "service.fail_open_started", "service.fa
 class Outage(HostCluster):
     """A cluster whose service ``EU`` has only dead endpoints."""
 
-    def __init__(self, *dead: str, format_: int = 4, **fields: Any) -> None:
+    def __init__(self, *dead: str, format_: int = FORMAT, **fields: Any) -> None:
         super().__init__()
         self.state = replace(self.state, format=format_)
         self._fields = fields

@@ -124,6 +124,8 @@ def test_closed_port_is_refused(address):
         (errno.ETIMEDOUT, "connection timed out", False, True),
         (errno.EACCES, "prohibited by a router or firewall", False, True),
         (errno.ENOPROTOOPT, "protocol unreachable", False, True),
+        (errno.EOPNOTSUPP, "host unreachable", False, True),  # ICMP code 5
+        (errno.ENONET, "host unreachable", False, True),  # ICMP code 8
         (errno.EMFILE, "this node has no file descriptor left", False, False),
         (errno.EPERM, "connecting is not permitted on this node", False, False),
         (errno.ENETDOWN, "this node cannot connect: Network is down", False, False),

@@ -81,6 +81,7 @@ def test_certificate_for_other_name_is_down(authority):
         assert result.up is False
         assert result.evidence == "certificate is not for www.example.test"
         assert result.answered
+        assert result.is_foreign
 
 
 def test_expired_certificate_is_down(authority):
@@ -89,6 +90,7 @@ def test_expired_certificate_is_down(authority):
     result = probe(authority, certificate)
     assert result.up is False
     assert result.evidence == "the server's certificate expired 2020-01-02"
+    assert not result.is_foreign
 
 
 def test_not_yet_valid_certificate_is_down(authority):
@@ -105,6 +107,7 @@ def test_unknown_issuer_is_down(authority):
     result = probe(authority, authority.issue_cert("www.example.test"), trusted=False)
     assert result.up is False
     assert result.evidence == "certificate is not from a trusted issuer"
+    assert not result.is_foreign
 
 
 def test_self_signed_certificate_is_down(authority):
@@ -120,6 +123,7 @@ def test_self_signed_certificate_is_down(authority):
     result = asyncio.run(main())
     assert result.up is False
     assert result.evidence == "certificate is self-signed"
+    assert result.is_foreign
 
 
 def test_verify_false_accepts_any_certificate(authority):

@@ -1,0 +1,121 @@
+"""What a service publishes when nothing is up: no switched-off fallback, no replica and no stranger."""
+
+from typing import Any
+
+import pytest
+
+from node.health.service import HostName
+from node.state.model.command import BatchCommand, CastVotes, HealthVote
+from node.state.model.command_types import SetMaintenance, SetOverrides
+from node.zone.name import from_text
+from tests.support.state.failures import FailureCluster, endpoint_keys
+from tests.support.state.hosts import NODES, pool, record, unvalidated
+
+HOST = "host.example.org"
+APOLOGY_HOST = "sorry.example.org"
+WWW = "www.example.org"
+FIRST = "192.0.2.1"
+SECOND = "192.0.2.2"
+THIRD = "192.0.2.3"
+APOLOGY = "198.51.100.1"
+IPV6 = "2001:db8::1"
+
+
+def fallbacks(*keys: str) -> dict[str, Any]:
+    return {"fallback": tuple(map(unvalidated, keys)), "when_down": "fallback"}
+
+
+@pytest.mark.parametrize(
+    ("keys", "is_listening", "answer"),
+    [
+        pytest.param((FIRST,), False, SECOND, id="the endpoint in DNS stays"),
+        pytest.param((HOST,), False, SECOND, id="by a host name"),
+        pytest.param((FIRST, APOLOGY), False, APOLOGY, id="another fallback"),
+        pytest.param((FIRST, IPV6), False, f"{FIRST} {IPV6}", id="none for its family"),
+        pytest.param((FIRST,), True, FIRST, id="not switched off"),
+    ],
+)
+def test_drained_fallback(keys: tuple[str, ...], is_listening: bool, answer: str) -> None:
+    cluster = FailureCluster()
+    cluster.do(record(HOST, "A", FIRST))
+    cluster.create(pool(WWW, FIRST, SECOND, THIRD, **fallbacks(*keys)))
+    cluster.down(WWW, THIRD, accepts_connections=True)
+    cluster.drain(WWW, FIRST)
+    cluster.down(WWW, FIRST, accepts_connections=is_listening)
+    cluster.down(WWW, SECOND)
+    assert cluster.answer(WWW) == answer
+
+
+def test_drained_fallback_stays_if_nothing_else_is_in_dns() -> None:
+    cluster = FailureCluster()
+    cluster.create(pool(WWW, FIRST, **fallbacks(FIRST)))
+    cluster.drain(WWW, FIRST)
+    cluster.down(WWW, FIRST)
+    assert cluster.answer(WWW) == FIRST
+
+
+def with_dead_primary() -> FailureCluster:
+    cluster = FailureCluster()
+    cluster.create(pool(WWW, FIRST, SECOND, when_down="last_good"))
+    cluster.down(WWW, SECOND, accepts_connections=True)
+    cluster.down(WWW, FIRST)
+    return cluster
+
+
+def test_added_replica_never_gets_the_name() -> None:
+    cluster = with_dead_primary()
+    cluster.do(pool(WWW, FIRST, SECOND, THIRD, when_down="last_good"))
+    assert cluster.answer(WWW) == FIRST
+    cluster.down(WWW, THIRD, accepts_connections=True)
+    assert cluster.answer(WWW) == FIRST
+    cluster.up(WWW, THIRD)
+    assert cluster.answer(WWW) == THIRD
+
+
+def test_drain_of_the_dead_primary_empties_the_name_only_on_purpose() -> None:
+    cluster = with_dead_primary()
+    refusal = cluster.refusal(SetOverrides(endpoint_keys(WWW, FIRST), "drain"))
+    assert f"last_good does not move to {SECOND}" in refusal
+    cluster.drain(WWW, FIRST, allow_empty=True)
+    assert cluster.answer(WWW) == ""
+
+
+@pytest.mark.parametrize(("witnesses", "answer"), [(1, SECOND), (2, FIRST)])
+def test_certificate_is_foreign_by_half_of_the_down_votes(witnesses: int, answer: str) -> None:
+    cluster = FailureCluster()
+    cluster.create(pool(WWW, FIRST, SECOND))
+    for number, node in enumerate(NODES):
+        vote = HealthVote(
+            from_text(WWW), SECOND, False, accepts_connections=True, is_foreign=number < witnesses
+        )
+        cluster.do(CastVotes(node, (vote,)))
+    cluster.down(WWW, FIRST)
+    assert cluster.answer(WWW) == answer
+
+
+def test_host_name_keeps_ipv4_if_its_address_is_also_a_standby() -> None:
+    cluster = FailureCluster()
+    cluster.do(record(HOST, "A", FIRST))
+    cluster.do(record(HOST, "AAAA", IPV6))
+    cluster.create(pool(WWW, HOST, FIRST, mode="active-standby"))
+    assert FIRST in cluster.answer(WWW).split()
+
+
+def test_drain_is_refused_if_the_fallback_of_a_cname_does_not_resolve() -> None:
+    cluster = FailureCluster()
+    cluster.do(record(HOST, "A", FIRST))
+    cluster.do(record(APOLOGY_HOST, "A", APOLOGY))
+    cluster.create(pool(WWW, HOST, answer="cname", fallback=(HostName(APOLOGY_HOST),), when_down="fallback"))
+    cluster.do(record(APOLOGY_HOST, "A"))
+    assert "without a healthy endpoint" in cluster.refusal(SetOverrides(endpoint_keys(WWW, HOST), "drain"))
+
+
+def test_entry_that_ends_a_maintenance_must_not_remove_the_recovered_server() -> None:
+    cluster = FailureCluster()
+    cluster.create(pool(WWW, FIRST, SECOND))
+    cluster.down(WWW, SECOND)
+    cluster.do(SetMaintenance(from_text(WWW), True))
+    cluster.down(WWW, FIRST)
+    cluster.up(WWW, SECOND)
+    batch = BatchCommand((SetMaintenance(from_text(WWW), False), pool(WWW, FIRST)))
+    assert "without a healthy endpoint" in cluster.refusal(batch)

@@ -59,3 +59,8 @@ def test_off_says_what_it_ends(run_commands: RunCommands) -> None:
     assert "maintenance ended" in first.out
     assert "maintenance scheduled from" in first.out
     assert "the planned one is cancelled" in second.out
+
+
+def test_event_says_that_a_plan_was_cancelled(run_commands: RunCommands) -> None:
+    *_, result = run_commands(f"{MAINTENANCE} on --start 24h", f"{MAINTENANCE} off", "events")
+    assert "planned maintenance cancelled" in result.out

@@ -43,8 +43,7 @@ def test_results_of_commands_have_name_and_address(run_commands: RunCommands) ->
     assert f"web1 ({WEB1}) is not published: it is drained" in explained.out
     assert f"\n{UNNAMED} is published: it is up" in explained.out
     assert "\nweb1: " in shown.out
-    assert f"{NAME}: web2 ({WEB2}) published; {UNNAMED} withdrawn" in failed_over.out
-    assert "still drained: web1;" in failed_over.err
+    assert f"{NAME}: web2 ({WEB2}) published; web1 ({WEB1}), {UNNAMED} withdrawn" in failed_over.out
     assert f"Endpoint {NAME}/web1 ({WEB1}) removed" in removed.out
 
 

@@ -101,7 +101,13 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
         make_badge = frozen_badge if status.frozen else health_badge
         badges = {fqdn: make_badge(stored) for fqdn, stored in state.services.items()}
         tones = Counter(tone for _, tone in badges.values())
-        words = {"ok": "healthy", "info": "with drains", "warn": "degraded", "bad": "down", "": "not checked"}
+        words = {
+            "ok": "healthy",
+            "info": "with overrides",
+            "warn": "degraded",
+            "bad": "down",
+            "": "not checked",
+        }
         banners = _iter_banners(status, find_names(context, request))
         return render_page(
             "home.html.j2",

@@ -132,10 +132,8 @@ def _find_outage(facts: _Facts) -> tuple[Condition, str] | None:
     if stored.is_in_maintenance:
         # Failures are expected then. Only the answer counts.
         if facts.dead:
-            return (
-                "failing",
-                f"is in maintenance, which keeps endpoints in DNS that are down: {facts.name(facts.dead)}",
-            )
+            kept = facts.name(facts.dead)
+            return "failing", f"is in maintenance, which keeps endpoints in DNS that are down: {kept}"
     elif stored.is_down:
         return "ipv4_down" if stored.is_only_ipv4_down else "down", _describe_outage(facts)
     elif facts.dead or stored.fail_open:  # ``when_down`` can keep dead IPv6 addresses
@@ -147,11 +145,8 @@ def _find_outage(facts: _Facts) -> tuple[Condition, str] | None:
 
     if facts.answer or not stored.endpoints:
         return None
-    cause = "none of its endpoints in use is in DNS"
-    if facts.withdrawn.issuperset(facts.rows):
-        cause = "every endpoint is drained or forced down"
-    elif stored.hosts and not facts.failed and not facts.awaited:
-        cause = "its host names in use have none"
+    is_deliberate = facts.withdrawn.issuperset(facts.rows)
+    cause = "every endpoint is drained or forced down" if is_deliberate else "no endpoint in use has one in DNS"
     return "no_address", f"has no address: {cause}"
 
 
@@ -215,11 +210,14 @@ def _describe_withheld_ipv4(facts: _Facts) -> str:
 def _find_lesser_condition(facts: _Facts) -> tuple[Condition, str]:
     """Return the condition and the words for it, if there is no outage."""
     stored = facts.stored
-    remarks = [describe_fallback(facts.fallback)] if facts.fallback else []
+    remarks = []
     if facts.failed:
-        remarks.insert(0, _count_failed(facts))
+        remarks.append(_count_failed(facts))
+    if facts.fallback:
+        remarks.append(describe_fallback(facts.fallback))
     unresolved = [name for name, host in stored.hosts.items() if host.unresolved_ms]
-    remarks += (f"{name} does not resolve" for name in unresolved[:1])
+    if unresolved:
+        remarks.append(f"{unresolved[0]} does not resolve")
     # Other holds end by themselves. This one leaves the service on its other endpoints until somebody acts.
     held = [key for key, row in facts.judged.items() if row.is_waiting and row.verdict != "down"]
     needs_operator = bool(held) and stored.service.failback.kind == "manual"

@@ -19,7 +19,10 @@ def test_all_views_show_a_name_without_an_address(run_commands: RunCommands, clu
     assert sentence in text(api.get(f"/services/{WWW}").text)
     assert sentence in run_commands(f"service show {WWW}")[0].out
     assert "(no address)" in run_commands("service list")[0].out
-    assert run_commands("status")[0].out.startswith(f"{WWW} is without an address. Cluster")
+    assert run_commands("service list -o csv")[0].out.rstrip().endswith(",no_address")
+    (status,) = run_commands("status")
+    assert status.code == 10
+    assert status.out.startswith(f"{WWW} is without an address. Cluster")
     assert f'qdns_service_no_address{{service="{WWW}"}} 1' in api.get("/metrics").text
     assert f'qdns_service_down{{service="{WWW}"}} 0' in api.get("/metrics").text
 

@@ -576,7 +576,7 @@ def test_badge_counts_drained_endpoints_apart(api: Api) -> None:
     api.cluster.vote("192.0.2.10", False)  # it is switched off
     for path in ("/services", SERVICE, "/"):
         assert '"badge info">2 up, 1 drained' in api.get(path).text
-    assert "1 with drains" in api.get("/").text
+    assert "1 with overrides" in api.get("/").text
 
     api.cluster.vote("2001:db8::12", False)
     assert re.search('"badge (warn|bad)">1 up, 1 down, 1 drained', api.get("/services").text)

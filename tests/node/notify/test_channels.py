@@ -303,6 +303,7 @@ def test_script(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     expected = ("endpoint.down", "warning", "problem", "48190-2-1700000000000", "192.0.2.10")
     keys = ("QDNS_EVENT", "QDNS_SEVERITY", "QDNS_PHASE", "QDNS_ID", "QDNS_ENDPOINT")
     assert tuple(environment[key] for key in keys) == expected
+    assert environment["QDNS_ENDPOINT_NAME"] == body["endpoint_name"]
     assert NOTIFICATION.body() == body
     assert words == [str(out), "$(touch x); *"]
 

@@ -4,6 +4,7 @@ from node.zone.name import from_text
 from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.pages import text
 from tests.support.cli.results import RunCommands
+from tests.support.state.hosts import pool
 
 WWW = "www.example.org"
 EU = "eu.example.org"
@@ -41,3 +42,12 @@ def test_metric_says_that_a_service_is_down_beside_a_drained_endpoint(
 def test_service_show_says_why_an_endpoint_that_is_up_is_not_in_dns(run_commands: RunCommands) -> None:
     run_commands(f"service create {EU} {ONE} {TWO} --check none --max-answers 1")
     assert f"{TWO} is not in DNS: other endpoints come first" in run_commands(f"service show {EU}")[0].out
+
+
+def test_service_show_names_the_wait_of_an_outage(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    cluster.do(pool(EU, ONE))
+    cluster.vote(ONE, False, fqdn=from_text(EU))
+    cluster.do(pool(EU, ONE, TWO))
+    (shown,) = run_commands(f"service show {EU}")
+    assert f"it publishes {TWO} unchecked, and waits for a first verdict" in shown.out
+    assert ": active" not in shown.out

@@ -216,6 +216,7 @@ def test_outage_that_waits_for_a_first_verdict(cluster: FakeCluster) -> None:
     page = text(Api(cluster).get("/services/eu.example.org").text)
     assert expected in page
     assert "Failing open" not in page
+    assert "Failed checks from" not in text(Api(cluster).get("/").text)
 
 
 def test_pool_that_waits_for_a_first_verdict_is_no_fail_open(cluster: FakeCluster) -> None:

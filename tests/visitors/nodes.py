@@ -21,8 +21,10 @@ from node.dns.query_types import QueryClient, RespondSettings, Stream, View
 from node.dns.respond import look_up_for_client, respond
 from node.dns.slots import SLOTS, slot_of_client
 from node.dns.worker import native
+from node.state.changes.audit_log import find_entry
+from node.state.changes.undo import plan_undo
 from node.state.machine import apply
-from node.state.model.command import Command, Entry, encode
+from node.state.model.command import BatchCommand, Command, Entry, encode
 from node.state.state import Accepted, Changed, Result, State
 from node.state.write_caches import find_scope, find_write_records
 from node.zone.dnssec.keys import Keyring
@@ -30,7 +32,6 @@ from node.zone.dnssec.signer import Signer
 from node.zone.name import Name, from_text
 from node.zone.rrset import type_from_text
 from node.zone.zone import Zone
-from raft.formats import FORMAT
 from tests.support.dns.answer_table import AnswerTable
 from tests.support.dns.validator import validate
 from tests.visitors.messages import Response, iter_records, make_query, read_response
@@ -110,8 +111,8 @@ class _Asked(NamedTuple):
 class Nodes:
     """Three nodes that have applied the same log. The first one also has an answer table."""
 
-    def __init__(self) -> None:
-        self.state = State(format=FORMAT)
+    def __init__(self, format_: int) -> None:
+        self.state = State(format=format_)
         self._before, self._changed = self.state, Changed()
         """The State before the last entry, and what that has changed."""
         self._is_changed = False
@@ -194,6 +195,10 @@ class Nodes:
         """Return when ``--wait expired`` ends for the last entry, whose command this is."""
         scope = find_scope(self.state, self.state.index if self._is_changed else 0, [command])
         return max([now_ms, *(row.until_ms for row in find_write_records(self.state, scope, now_ms))])
+
+    def plan_undo(self, index: int) -> Command:
+        """Return the command with which ``qdns undo`` takes back the entry with this index."""
+        return BatchCommand(plan_undo(self.state, find_entry(self.state.audit, index), lambda: None).steps)
 
     def transfer(self, query: bytes) -> Iterator[bytes]:
         outcome = respond(query, QueryClient("127.0.0.1", "tcp"), self.view(RESOLVERS[0]))

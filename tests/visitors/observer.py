@@ -12,6 +12,8 @@ from node.state.state import find_publisher
 from node.state.wildcard_fallthrough import iter_fallthroughs
 from node.zone.name import from_text
 from tests.support.dns.validator import Bogus
+from tests.visitors.failbacks import check_failbacks, note_failures
+from tests.visitors.last_resorts import check_last_resorts, check_outage
 from tests.visitors.messages import ADDRESS_TYPES, Record, Response
 from tests.visitors.nodes import RESOLVERS, Nodes, Question, Resolver
 from tests.visitors.oracle import BrokenPromise, Condition, Oracle, Served
@@ -88,8 +90,13 @@ class Observer:
         self._changes = list(_iter_changes(before, self._responses))
         answers = {resolver: _by_owner(responses) for resolver, responses in self._responses.items()}
         self.oracle = Oracle(world, self._secondaries, answers)
-        self.oracle.check()
         self.served = {name: self.oracle.served(name) for name in world.pools}
+        if not world.has_old_format:
+            self.oracle.check()
+            for name in world.pools:
+                check_outage(world, self.oracle, name)
+                check_last_resorts(world, self.oracle, name)
+                check_failbacks(world, self.oracle, name)
         self._check_waits()
         self._check_negative_caching()
         self._check_push_target()
@@ -100,6 +107,18 @@ class Observer:
             self._check_explanation(resolver, name, type_)
             if zone_of(name) in world.signed and self._rng.random() < 0.3:
                 self._check_signatures(resolver, name, type_)
+        self._remember()
+
+    def _remember(self) -> None:
+        """Keep in the world what the next check must know of this moment."""
+        world = self._world
+        oracle = self.oracle
+        world.standings = oracle.find_standings()
+        for name, pool in world.pools.items():
+            note_failures(world, oracle, name)
+            pool.given = oracle.published(name)
+            pool.given_hosts = {pool.hosts[key] for key in pool.given if key in pool.hosts}
+            pool.was_down = pool.is_reported_down
 
     def check_write(self, step: Step) -> None:
         """Check what the operator is told of a write. It must be the only entry that the last ``check`` has seen."""
@@ -136,6 +155,13 @@ class Observer:
             stored = state.services[from_text(name)]
             if stored.is_in_maintenance and not self._world.pools[name].maintenance_until_ms:
                 raise BrokenPromise("maintenance does not end", name)
+            if self._world.pools[name].maintenance_until_ms and not stored.is_in_maintenance:
+                raise BrokenPromise("maintenance is lost", name)
+            if self._world.has_old_format:
+                continue
+            self._world.reached["running and planned maintenance"] += bool(
+                stored.is_in_maintenance and self._world.pools[name].planned_ms
+            )
             dead = [
                 key
                 for key, condition in served.given.items()

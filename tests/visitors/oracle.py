@@ -14,7 +14,16 @@ from node.zone.name import format_name
 from tests.visitors.messages import ADDRESS_TYPES, Record, type_of
 from tests.visitors.nodes import RESOLVERS, Resolver
 from tests.visitors.secondary import Secondary
-from tests.visitors.world import CLASS_SERVERS, FOREIGN_HOSTS, LITERAL_HINT, Pool, World, is_address, zone_of
+from tests.visitors.world import (
+    CLASS_SERVERS,
+    FOREIGN_HOSTS,
+    LITERAL_HINT,
+    Pool,
+    Standing,
+    World,
+    is_address,
+    zone_of,
+)
 
 Answers = Mapping[Resolver, Mapping[str, set[Record]]]
 """All records that each resolver can get for each name."""
@@ -46,7 +55,7 @@ class Served(NamedTuple):
 
     endpoints: list[str]
     given: dict[str, Condition]
-    """All that resolvers and secondaries get. A fallback counts as healthy."""
+    """All that resolvers and secondaries get. A fallback counts as healthy, unless it is a CNAME to nowhere."""
     trusted: set[str]
     """The addresses that an inner service has chosen. Its standby cannot be checked here before it takes over."""
     hosts: dict[str, str]
@@ -54,6 +63,7 @@ class Served(NamedTuple):
     up: set[str]
     """The addresses that the voters have found up."""
     is_all_down: bool
+    replicas: list[str]
 
 
 class Oracle:
@@ -66,11 +76,16 @@ class Oracle:
         self.resolve = cache(self._resolve)
         self.members = cache(self._members)
         self.conditions = cache(self._conditions)
+        self.evidence = cache(self._evidence)
+        self.standing = cache(self._standing)
 
     # --- what the names stand for -----------------------------------------------------------------
 
     def _in_zone(self, name: str) -> set[Record]:
         return self._secondaries[zone_of(name)].records_at(name)
+
+    def published(self, name: str) -> set[str]:
+        return {record.value for record in self._in_zone(name)}
 
     def _resolve(self, name: str) -> dict[str, int]:
         """Return the addresses of a host name, each with the lowest TTL on the way to it."""
@@ -96,22 +111,134 @@ class Oracle:
                 members[key] = [key]  # this comes before a host name that has the address, too
                 continue
             for address in self.resolve(key):
-                if address not in pool.keys and (pool.service.family == "both" or ":" not in address):
+                if address not in pool.keys and pool.takes(address):
                     members.setdefault(address, []).append(key)
         return members
 
-    def _is_down(self, host: str) -> bool:
-        """Return whether a host name leads to a service that is down, even if only for IPv4."""
+    def _is_down(self, host: str, reader: Pool | None = None) -> bool:
+        """Return whether a host name leads to a service that is down, or down for IPv4 if the reader takes that."""
         name = self._world.follow(host)
         if name in self._world.aliases:
             if (name, self._world.aliases[name].target) in self._world.still_down:
                 return True
             target = self._world.follow(self._world.aliases[name].target)
-            return self._is_down(target) if self._world.is_publisher(target) else not self._in_zone(name)
-        return name in self._world.pools and (self._is_all_down(name) or self.is_down_for_ipv4(name))
+            return (
+                self._is_down(target, reader) if self._world.is_publisher(target) else not self._in_zone(name)
+            )
+        if name not in self._world.pools:
+            return False
+        takes_ipv4 = reader is None or reader.service.family != "ipv6"
+        return self._is_all_down(name) or (takes_ipv4 and self.is_down_for_ipv4(name))
+
+    def _evidence(self, host: str) -> set[str]:
+        """Return the record types in which a name gives a server that is known to work, or that nobody can doubt."""
+        world = self._world
+        name = world.follow(host)
+        if name in world.aliases:
+            target = world.aliases[name].target
+            is_pool = world.is_publisher(world.follow(target))
+            return self.evidence(target) if is_pool else set(map(type_of, self.published(name)))
+        if name not in world.pools:
+            return set(ADDRESS_TYPES)
+        working = [value for value in self.published(name) if self._is_known_to_work(name, value)]
+        return {
+            type_ for value in working for type_ in ([type_of(value)] if is_address(value) else ADDRESS_TYPES)
+        }
+
+    def _is_known_to_work(self, name: str, value: str) -> bool:
+        pool = self._world.pools[name]
+        condition = self.conditions(name).get(value)
+        if condition is None:
+            return value not in pool.service.fallback_keys  # a deleted name has kept it, and there is no check
+        if condition in (Condition.DRAINED, Condition.EMPTY):
+            return False
+        hosts = self._with_keeper(pool, value, self.members(name).get(value, []))
+        if any(map(pool.is_forced_up, (value, *hosts))) and condition is Condition.HEALTHY:
+            return True
+        target = pool.targets.get(value)
+        if target is not None and target.is_frozen_up and not pool.is_reported_down:
+            return True
+        if condition is Condition.DOWN or (target is not None and target.is_up is False):
+            return False
+        pools = [host for host in hosts if not is_address(host) and self.leads_to_pool(host)]
+        for host in pools:
+            is_passed = (
+                type_of(value) in self.evidence(host) if is_address(value) else self._has_evidence(pool, host)
+            )
+            if is_passed and self._is_usable(pool, host):
+                return True
+        is_checked_here = target is not None and is_address(value)
+        return condition is Condition.HEALTHY and (is_checked_here or len(pools) < len(hosts))
+
+    def leads_to_pool(self, host: str) -> bool:
+        return self._world.is_publisher(self._world.follow(host))
+
+    def _has_evidence(self, reader: Pool | None, host: str) -> bool:
+        """Return whether a pool has evidence for IPv4, or for IPv6 if the reader gets nothing else from it."""
+        types = {type_of(address) for address in self.resolve(host) if reader is None or reader.takes(address)}
+        return ("AAAA" if types == {"AAAA"} else "A") in self.evidence(host)
+
+    def _inherited_fallbacks(self, host: str) -> set[str]:
+        """Return what a name gives only because it is a fallback: its own, or that of a pool behind it."""
+        world = self._world
+        name = world.follow(host)
+        if name in world.aliases:
+            return self._inherited_fallbacks(world.aliases[name].target)
+        if name not in world.pools:
+            return set()
+        pool = world.pools[name]
+        fallbacks = set()
+        for value in self.published(name):
+            hosts = [key for key in self.members(name).get(value, ()) if not is_address(key)]
+            if self._is_known_to_work(name, value):
+                continue
+            if value in pool.service.fallback_keys and self.conditions(name).get(value) not in GOOD:
+                fallbacks |= {value} if is_address(value) else self.resolve(value).keys()
+            for inherited in map(self._inherited_fallbacks, hosts):
+                fallbacks |= inherited & {value} if is_address(value) else inherited
+        return fallbacks
+
+    def _standing(self, name: str, host: str) -> Standing:
+        """Return what a service or ALIAS can know of a host name now. Drains and deletions repair nothing."""
+        world = self._world
+        reader = world.pools.get(name)
+        former = world.standings.get((name, host), Standing.UNPROVEN if reader else Standing.TRUSTED)
+        if world.has_old_format:
+            former = Standing.TRUSTED  # it remembers nothing
+        has_failed = former in (Standing.DOWN, Standing.FAILED)
+        if self._is_down(host, reader) or (name, host) in world.still_down:
+            return Standing.DOWN
+        if not self.leads_to_pool(host):
+            return (
+                Standing.TRUSTED if self.resolve(host) else Standing.FAILED if has_failed else Standing.UNPROVEN
+            )
+        if self._is_awaited(host):
+            return Standing.FAILED
+        if self._has_evidence(reader, host):
+            return Standing.TRUSTED
+        inner = world.follow(host)
+        if has_failed or any(
+            self.standing(inner, key) is Standing.FAILED for key in self._published_hosts(inner)
+        ):
+            return Standing.FAILED
+        return former if self.published(inner) and not self._inherited_fallbacks(host) else Standing.UNPROVEN
+
+    def _published_hosts(self, name: str) -> set[str]:
+        """Return the host names whose addresses a service or ALIAS gives."""
+        if name in self._world.aliases:
+            return {self._world.aliases[name].target}
+        pool = self._world.pools[name]
+        hosts = {key for value in self.published(name) for key in self.members(name).get(value, ())}
+        return {key for key in hosts if not is_address(key) and not pool.is_withdrawn(key)}
+
+    def find_standings(self) -> dict[tuple[str, str], Standing]:
+        world = self._world
+        pairs = [(name, key) for name, pool in world.pools.items() for key in pool.keys if not is_address(key)]
+        pairs += [(name, alias.target) for name, alias in world.aliases.items()]
+        return {pair: self.standing(*pair) for pair in pairs}
 
     def awaits_verdict(self, name: str) -> bool:
-        """Return whether the outage of a service lasts because it gives an undecided address, and no healthy one.
+        """Return whether the outage of a service lasts because it has an undecided address, and gives no healthy one.
 
         A loss of IPv4 lasts likewise, counting only IPv4 addresses.
         """
@@ -120,16 +247,27 @@ class Oracle:
             return False
         if pool.maintenance_until_ms:
             return pool.is_reported_waiting
+        if not pool.is_reported_down and self._has_evidence(None, name):
+            return False  # an inner service has found that address up, which is enough to end the outage
         conditions = self.conditions(name)
-        values = {record.value for record in self._in_zone(name)}
-        # Without a check, the addresses that a deleted name has kept count as up.
-        given = {
-            value: conditions.get(value, Condition.HEALTHY)
-            for value in values.difference(pool.service.fallback_keys)
+        given = self._given_endpoints(name)
+        # A new endpoint may wait outside DNS, behind the fallback or beside a replica.
+        waiting = [key for key in self.members(name) if conditions[key] is Condition.NEW and key not in given]
+        given |= {
+            key: Condition.UNDECIDED
+            for key in waiting
+            if key not in pool.targets or pool.targets[key].is_up is not False
         }
         return (pool.was_all_down and _is_undecided(given)) or (
             pool.was_down_for_ipv4 and _is_undecided(_without_ipv6(given))
         )
+
+    def _given_endpoints(self, name: str) -> dict[str, Condition]:
+        """Return what a service publishes, apart from what it gives only as its fallback."""
+        conditions = self.conditions(name)
+        fallbacks = set(self._world.pools[name].service.fallback_keys).difference(_good(conditions))
+        # Without a check, the addresses that a deleted name has kept count as up.
+        return {value: conditions.get(value, Condition.HEALTHY) for value in self.published(name) - fallbacks}
 
     def _is_awaited(self, host: str) -> bool:
         """Return whether a host name leads to a service whose outage only waits for a first verdict."""
@@ -138,25 +276,39 @@ class Oracle:
             return self._is_awaited(self._world.aliases[name].target)
         return name in self._world.pools and self.awaits_verdict(name) and not self._is_down(name)
 
-    def _find_awaited(self, pool: Pool, members: Mapping[str, list[str]]) -> list[str]:
-        """Return the members that only such services give, and on which this service has no verdict of its own."""
-        awaited = []
+    def _find_awaited(self, name: str, members: Mapping[str, list[str]]) -> dict[str, bool]:
+        """Return the members that only pools without evidence give, each with whether those pools have failed.
+
+        The service's own verdict on an address comes first, but no check makes a fallback count as up.
+        """
+        pool = self._world.pools[name]
+        awaited = {}
         for key, endpoints in members.items():
             usable = [
                 endpoint
                 for endpoint in self._with_keeper(pool, key, endpoints)
                 if self._is_usable(pool, endpoint)
             ]
-            has_verdict = is_address(key) and key in pool.targets and pool.targets[key].is_up is not None
+            if not usable or any(is_address(host) or not self.leads_to_pool(host) for host in usable):
+                continue
+            standings = {self.standing(name, host) for host in usable}
+            has_failed = Standing.UNPROVEN not in standings
+            is_up = pool.targets[key].is_up if key in pool.targets else None
+            if is_up:
+                has_verdict = is_address(key) and not all(
+                    key in self._inherited_fallbacks(host) for host in usable
+                )
+            else:
+                has_verdict = is_up is False and (is_address(key) or not has_failed)
             is_forced = any(map(pool.is_forced_up, (key, *usable)))
-            if usable and all(map(self._is_awaited, usable)) and not has_verdict and not is_forced:
-                awaited.append(key)
+            if Standing.TRUSTED not in standings and not has_verdict and not is_forced:
+                awaited[key] = has_failed
         return awaited
 
     def _is_down_endpoint(self, pool: Pool, key: str) -> bool:
         """Return whether an endpoint is down whatever its probes find."""
         is_still_down = (format_name(pool.service.fqdn), key) in self._world.still_down
-        return is_still_down or (not is_address(key) and self._is_down(key))
+        return is_still_down or (not is_address(key) and self._is_down(key, pool))
 
     def _is_all_down(self, name: str) -> bool:
         pool = self._world.pools[name]
@@ -168,9 +320,24 @@ class Oracle:
         conditions = set(self.conditions(name).values())
         # Whether a dead new address counts depends on its past: its verdict may be from before the end of a drain.
         has_failed = Condition.DOWN in conditions or (
-            pool.is_reported_down and self._has_dead_new_address(name)
+            self._has_dead_new_address(name) and (pool.is_reported_down or self.has_only_failed_newcomers(name))
         )
         return conditions.isdisjoint(GOOD) and (has_failed or self._has_only_dead_names(name))
+
+    def has_only_failed_newcomers(self, name: str) -> bool:
+        """Return whether all that a service uses is new and has failed, by a verdict from after its last drain."""
+        pool = self._world.pools[name]
+        conditions = self.conditions(name)
+        in_use = [key for key in conditions if conditions[key] is not Condition.DRAINED]
+        targets = [pool.targets.get(key) for key in in_use]
+        return (
+            bool(targets)
+            and all(
+                target and target.is_new and target.is_up is False and not target.has_stale_verdict
+                for target in targets
+            )
+            and not any(conditions[key] in GOOD for key in in_use)
+        )
 
     def _has_dead_new_address(self, name: str) -> bool:
         targets = self._world.pools[name].targets
@@ -184,8 +351,7 @@ class Oracle:
         has_failed = pool.has_lost_ipv4 or Condition.DOWN in _of_type("A", conditions).values()
         if pool.maintenance_until_ms or not has_failed:
             return False
-        values = {record.value for record in self._in_zone(name)}.difference(pool.service.fallback_keys)
-        given = {value: conditions.get(value, Condition.HEALTHY) for value in values}
+        given = self._given_endpoints(name)
         return not _good(_of_type("A", given)) and not self._is_ipv6_enough(name, _good(given))
 
     def _is_ipv6_enough(self, name: str, good_answer: Collection[str]) -> bool:
@@ -196,7 +362,14 @@ class Oracle:
         active = max(pool.priorities[key] for key in good_answer)
         # A host name without any address may have lost an IPv4 one.
         unresolved = [key for key in pool.keys if not is_address(key) and key not in pool.keepers]
-        ipv4 = [*_of_type("A", self.conditions(name)), *unresolved]
+        # A name is meant for IPv4 also if its IPv4 address is another endpoint.
+        names = [key for key in pool.keys if not is_address(key) and not pool.is_withdrawn(key)]
+        names = [
+            key
+            for key in names
+            if any(":" not in address and pool.takes(address) for address in self.resolve(key))
+        ]
+        ipv4 = [*_of_type("A", self.conditions(name)), *unresolved, *names]
         return all(pool.priorities[key] > active for key in ipv4)
 
     def _has_only_dead_names(self, name: str) -> bool:
@@ -208,7 +381,7 @@ class Oracle:
 
         def is_dead(host: str) -> bool:
             if world.is_publisher(world.follow(host)):
-                return self._is_down(host) or host in pool.dead_hosts
+                return self._is_down(host, pool) or host in pool.dead_hosts
             return host not in pool.keepers
 
         return any(
@@ -225,21 +398,76 @@ class Oracle:
         ]
         members = {key: [] for key in (*pool.targets, *kept_down)} | self.members(name)
         conditions = {key: self._condition(pool, key, endpoints) for key, endpoints in members.items()}
-        awaited = [key for key in self._find_awaited(pool, members) if conditions[key] is not Condition.DRAINED]
-        awaited = [key for key in awaited if conditions[key] is not Condition.EMPTY]
+        awaited = {
+            key: has_failed
+            for key, has_failed in self._find_awaited(name, members).items()
+            if conditions[key] not in (Condition.DRAINED, Condition.EMPTY)
+        }
         conditions |= dict.fromkeys(awaited, Condition.UNDECIDED)
         given = {record.value for record in self._in_zone(name)}
         for part in _split(pool, conditions):
             new = [key for key in part if key in pool.targets and pool.targets[key].is_new]
-            new += self._find_needless(pool, [key for key in part if key in awaited], conditions)
+            # A pool that has not failed may be needed before this service's first verdict on its address.
+            new = [key for key in new if key not in given or awaited.get(key) is not False]
+            new += self._find_needless(pool, [key for key in part if awaited.get(key)], conditions)
             fallbacks = _in_family_of(pool, part, pool.service.fallback_keys)
             # A fallback that could answer displaces no new address that is in DNS already.
             has_fallback = not given.isdisjoint(fallbacks) or (fallbacks and given.isdisjoint(new))
-            if has_fallback or any(conditions[key] is Condition.HEALTHY for key in part):
+            healthy = [key for key in part if conditions[key] is Condition.HEALTHY]
+            if has_fallback or healthy:
                 for key in new:
                     if conditions[key] in (Condition.UNDECIDED, Condition.DOWN):
                         conditions[key] = Condition.NEW
+            elif self.find_replicas(name, {key: conditions[key] for key in part}):
+                waiting = [key for key in part if self._waits_beside_replica(name, key, conditions[key])]
+                conditions |= dict.fromkeys(waiting, Condition.NEW)
+            unproven = [key for key in part if awaited.get(key) is False]
+            conditions |= dict.fromkeys(
+                self._find_displaced(name, unproven, healthy, conditions), Condition.NEW
+            )
         return conditions
+
+    def _waits_beside_replica(self, name: str, key: str, condition: Condition) -> bool:
+        """Return whether a newcomer still lacks a verdict. One from before the end of its drain does not count."""
+        target = self._world.pools[name].targets.get(key)
+        is_stale = condition is Condition.DOWN and target is not None and target.has_stale_verdict
+        return (condition is Condition.UNDECIDED or is_stale) and self.is_newcomer(name, key)
+
+    def _find_displaced(
+        self, name: str, unproven: list[str], healthy: list[str], members: Collection[str]
+    ) -> list[str]:
+        """Return those members of pools that have not failed which give way to an endpoint that is up.
+
+        One on hold displaces none. So beside one that may be on hold, both answers are right.
+        """
+        pool = self._world.pools[name]
+        given = self.published(name)
+        is_used = not given.isdisjoint(unproven)
+        steady = [key for key in healthy if not (is_used and self.may_be_held(name, key))]
+        if not pool.is_checked:  # the addresses that a deleted name has kept count as up
+            steady += given.difference(members, pool.service.fallback_keys)
+        return self._find_needless(pool, unproven, dict.fromkeys(steady, Condition.HEALTHY)) if steady else []
+
+    def may_be_held(self, name: str, key: str) -> bool:
+        pool = self._world.pools[name]
+        return not pool.may_be_held.isdisjoint((key, pool.hosts.get(key), *self.members(name).get(key, ())))
+
+    def find_replicas(self, name: str, conditions: Mapping[str, Condition]) -> list[str]:
+        """Return the members that refuse on purpose, as far as a service with ``last_good`` can tell."""
+        pool = self._world.pools[name]
+        if pool.service.when_down != "last_good" or len(pool.keys) < 2:
+            return []
+        return [
+            key
+            for key, target in pool.targets.items()
+            if conditions.get(key) in (Condition.DOWN, Condition.NEW) and key not in pool.given
+            if target.is_up is False and target.failure.accepts_connections
+        ]
+
+    def is_newcomer(self, name: str, key: str) -> bool:
+        """Return whether an address was not in DNS at the last check, nor any other of its host name."""
+        pool = self._world.pools[name]
+        return key not in pool.given and pool.hosts.get(key) not in pool.given_hosts
 
     def _find_needless(self, pool: Pool, awaited: list[str], conditions: Mapping[str, Condition]) -> list[str]:
         """Return the awaited members that count as new. If only IPv6 is healthy, a pool with IPv4 is used."""
@@ -286,16 +514,22 @@ class Oracle:
         records = self._in_zone(name).union(*(answers[name] for answers in self._answers.values()))
         values = sorted({record.value for record in records}.difference(CLASS_SERVERS))
         given = {value: conditions.get(value, Condition.HEALTHY) for value in values}
-        trusted = {
-            key
-            for key, target in pool.targets.items()
-            if self._world.is_publisher(self._world.follow(target.host))
-        }
+        for value in given.keys() & pool.service.fallback_keys:
+            given[value] = Condition.HEALTHY if is_address(value) or self.resolve(value) else Condition.EMPTY
+        trusted = {key for key, host in pool.hosts.items() if self.leads_to_pool(host)}
         hosts = {key: target.host for key, target in pool.targets.items()}
         up = {key for key, target in pool.targets.items() if target.is_up}
         # A service that checks the name of a pool may have found it down before the wait.
         is_name_awaited = pool.is_checked and any(self._is_awaited(key) for key in given if not is_address(key))
-        return Served(pool.keys, given, trusted, hosts, up, self._is_all_down(name) or is_name_awaited)
+        return Served(
+            pool.keys,
+            given,
+            trusted,
+            hosts,
+            up,
+            self._is_all_down(name) or is_name_awaited,
+            self.find_replicas(name, conditions),
+        )
 
     # --- promises ---------------------------------------------------------------------------------
 
@@ -330,6 +564,10 @@ class Oracle:
             has_good = any(conditions[key] in GOOD for key in part if key in self.members(name))
             has_good = has_good and not pool.maintenance_until_ms  # then only operators withdraw addresses
             for key in answer:
+                if key in pool.service.fallback_keys and not _good(
+                    _of_type(type_of(key), self._peers(name, key))
+                ):
+                    continue  # ``last_resorts.py`` says when an endpoint may answer as the fallback
                 condition = conditions[key]
                 is_dead = condition is Condition.DOWN or self._is_last_resort_for_ipv4(name, key)
                 is_excused = is_dead and self._may_stay(name, key, part)
@@ -349,6 +587,9 @@ class Oracle:
         conditions = self.conditions(name)
         members = self.members(name)
         answer = {key: conditions[key] for key in given if key in conditions}
+        answer = {
+            key: answer[key] for key in answer if answer[key] in GOOD or key not in pool.service.fallback_keys
+        }
         good_answer = _good(answer)
         if not good_answer:
             return  # ``when_down`` answers
@@ -367,7 +608,7 @@ class Oracle:
 
         peers = _of_type("A", self._peers(name, good_answer[0]))
         has_dead_ipv4 = any(key in members and peers[key] is Condition.DOWN for key in peers)
-        must_answer = _keeps_dead_addresses(pool) or pool.service.when_down == "fallback"
+        must_answer = keeps_dead_addresses(pool) or pool.service.when_down == "fallback"
         if has_dead_ipv4 and must_answer and "A" not in map(type_of, given):
             raise BrokenPromise("gives no IPv4 address", detail)
 
@@ -394,18 +635,20 @@ class Oracle:
         """Return whether a dead address may be given, although another one in its group is good."""
         pool = self._world.pools[name]
         conditions = self.conditions(name)
-        if _is_failing_open(pool, [conditions[key] for key in part]):
-            return type_of(address) == "A" or not self._has_only_ipv4_left(name, address)
-        if type_of(address) == "AAAA" or pool.service.separate_families:
-            return False
+        is_failing_open = _is_failing_open(pool, [conditions[key] for key in part])
+        if type_of(address) == "AAAA":
+            return is_failing_open and not self._has_only_ipv4_left(name, address)
+        peers = self._peers(name, address)
+        if pool.service.separate_families or not _good(_of_type("AAAA", peers)):
+            return is_failing_open
 
         # Beside a good IPv6 address, the IPv4 addresses are treated like a service of their own.
-        peers = self._peers(name, address)
         ipv4 = _of_type("A", peers)
-        if not _good(_of_type("AAAA", peers)):
-            return False
         if not _good(ipv4):
-            return _keeps_dead_addresses(pool)
+            self._world.reached["8: dead IPv4 beside IPv6"] += 1
+            return keeps_dead_addresses(pool)
+        if is_failing_open:
+            return True
         # With a good IPv4 address, that happens only if weights or ``max_answers`` can prefer IPv6 to it.
         may_prefer_ipv6 = pool.service.selection != "all" or pool.service.max_answers > 0
         return may_prefer_ipv6 and _is_failing_open(pool, list(ipv4.values()))
@@ -461,7 +704,7 @@ class Oracle:
         return not is_down and not pool.is_withdrawn(endpoint)
 
     def _has_addresses(self, pool: Pool, host: str) -> bool:
-        return any(pool.service.family == "both" or ":" not in address for address in self.resolve(host))
+        return any(map(pool.takes, self.resolve(host)))
 
     def _check_service_ttl(self, pool: Pool, record: Record, where: str) -> None:
         if record.ttl > pool.service.ttl:
@@ -555,7 +798,7 @@ def _is_undecided(conditions: Mapping[str, Condition]) -> bool:
     return Condition.UNDECIDED in conditions.values() and Condition.HEALTHY not in conditions.values()
 
 
-def _keeps_dead_addresses(pool: Pool) -> bool:
+def keeps_dead_addresses(pool: Pool) -> bool:
     """Return whether a service answers with its endpoints when all of them are down."""
     if pool.service.when_down == "auto":
         return pool.service.fail_open.minimum > 0
@@ -572,8 +815,12 @@ def _is_failing_open(pool: Pool, conditions: list[Condition]) -> bool:
 
 def check_not_worse(name: str, pool: Pool, before: Served, after: Served) -> None:
     """Raise ``BrokenPromise`` if a write has taken the last good answer from a service, or added a dead one."""
+    if before.given and not after.given and after.replicas:
+        raise BrokenPromise(
+            "write empties a name", f"{name} had {_show(before.given)}, beside {after.replicas}"
+        )
     if before.is_all_down:
-        return  # any change may be the repair
+        return  # any other change may be the repair
     for part in _split(pool, before.given | after.given):
         old, new = ({key: given[key] for key in part if key in given} for given in (before.given, after.given))
         if old.keys() == new.keys() or not any(condition in GOOD for condition in old.values()):
@@ -583,6 +830,8 @@ def check_not_worse(name: str, pool: Pool, before: Served, after: Served) -> Non
         if Condition.HEALTHY not in new.values() and not any(new[key] in GOOD for key in trusted):
             raise BrokenPromise("write takes the last healthy endpoint", detail)
         added_down = [key for key, condition in new.items() if condition is Condition.DOWN and key not in old]
+        if any(old[key] is Condition.DOWN and key in before.trusted for key in old.keys() - new.keys()):
+            added_down = [key for key in added_down if key not in after.trusted]  # one dead pool for another
         # A records that are all dead may change, too.
         if (added_down and _good(_of_type("A", old))) or "AAAA" in map(type_of, added_down):
             raise BrokenPromise("write publishes what is down", detail)

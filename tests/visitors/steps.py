@@ -57,6 +57,7 @@ from tests.visitors.world import (
     Override,
     Pointer,
     Pool,
+    Standing,
     World,
     is_address,
     zone_of,
@@ -83,6 +84,8 @@ class Step(NamedTuple):
     """The services and endpoints that it drains or forces down."""
     insistence: float = 0.3
     """The probability that the operator adds ``--allow-empty`` after a refusal."""
+    is_repair: bool = False
+    """Whether it adds a server to a pool that is down. That needs no ``--allow-empty``."""
 
     @property
     def is_withdrawal(self) -> bool:
@@ -274,6 +277,9 @@ class Steps:
             addresses = []
         else:
             addresses = [*addresses[-2:] * (action == "add"), self._pick_server()]
+        return self._set_addresses(name, addresses)
+
+    def _set_addresses(self, name: str, addresses: Sequence[str]) -> Step:
         ttls = {type_: self._rng.choice(TTLS) for type_ in ADDRESS_TYPES}
         records = {address: ttls[type_of(address)] for address in addresses}
         changes = tuple(
@@ -354,9 +360,7 @@ class Steps:
         if service.answer == "cname" or self._is_chosen(0.4 if service.check == CHECK else 0.8):
             key = self._pick_host(name)
         else:
-            key = self._rng.choice(
-                [server for server in SERVERS if service.family == "both" or ":" not in server]
-            )
+            key = self._rng.choice([server for server in SERVERS if Pool(service).takes(server)])
         priority = self._rng.choice([1, 1, 2])
         weight = self._rng.choice([1, 1, 1, 3, 0])
         return Endpoint(parse_endpoint(key), priority=priority, weight=weight, site=self._rng.choice(SITES))
@@ -420,6 +424,8 @@ class Steps:
         def create() -> None:
             world.aliases.pop(name, None)
             world.pools[name] = Pool(service)
+            world.standings = {pair: standing for pair, standing in world.standings.items() if pair[0] != name}
+            world.standings |= {(name, key): Standing.TRUSTED for key in world.pools[name].keys}
 
         endpoints = " ".join(map(_describe_endpoint, service.endpoints))
         settings = _describe_changes(Service(service.fqdn, service.zone, CHECK, service.endpoints), service)
@@ -459,6 +465,10 @@ class Steps:
         drained_sites = [override.site for override in pool.overrides.values() if override.site]
         if drained_sites and self._is_chosen(0.7):
             endpoint = replace(endpoint, site=self._rng.choice(drained_sites))
+        return self._put_endpoint(name, endpoint)
+
+    def _put_endpoint(self, name: str, endpoint: Endpoint) -> Step:
+        pool = self._world.pools[name]
         endpoints = {other.key: other for other in (*pool.service.endpoints, endpoint)}
         service = replace(pool.service, endpoints=tuple(endpoints.values()))
         command = PutEndpoint(service.fqdn, endpoint, **self._first_lookups())
@@ -468,7 +478,10 @@ class Steps:
         name, pool = self._pick_pool()
         if name is None or not pool.keys:
             return None
-        key = self._rng.choice(pool.keys)
+        return self._delete_endpoint(name, self._rng.choice(pool.keys))
+
+    def _delete_endpoint(self, name: str, key: str) -> Step:
+        pool = self._world.pools[name]
         service = replace(
             pool.service, endpoints=tuple(other for other in pool.service.endpoints if other.key != key)
         )
@@ -485,13 +498,16 @@ class Steps:
         if not is_address(key) and pool.service.answer == "addresses" and self._is_chosen(0.5):
             key = self._rng.choice(self._addresses_of(key) or [key])
         kind = self._rng.choice(["drain"] * 6 + ["down", "up"])
-        seconds = self._rng.choice([0, 0, 0, 100])
+        return self._override(name, key, kind, self._rng.choice([0, 0, 0, 100]))
+
+    def _override(self, name: str, key: str, kind: str, seconds: int = 0) -> Step:
+        pool = self._world.pools[name]
         until_ms = seconds and self._world.now_ms + 1000 * seconds
         return Step(
             f"endpoint {kind if kind == 'drain' else f'force {kind}'} {name}/{key}"
-            + " --for 100s" * bool(seconds),
+            + f" --for {seconds}s" * bool(seconds),
             SetOverrides((EndpointKey(pool.service.fqdn, key),), kind, until_ms),
-            lambda: pool.overrides.update({key: Override(kind, until_ms)}),
+            lambda: self._world.set_override(pool, key, Override(kind, until_ms)),
             is_guarded=True,
             withdrawn=() if kind == "up" else ((name, key),),
         )
@@ -511,7 +527,7 @@ class Steps:
 
         def drain() -> None:
             for pool, key in endpoints:
-                pool.overrides[key] = Override("drain", site=site)
+                self._world.set_override(pool, key, Override("drain", site=site))
 
         keys = tuple(EndpointKey(pool.service.fqdn, key) for pool, key in endpoints)
         command = SetOverrides(keys, "drain", sites=(site,))
@@ -529,20 +545,21 @@ class Steps:
         return Step(
             f"endpoint drain {name}/* --for 100s",
             SetOverrides(tuple(EndpointKey(pool.service.fqdn, key) for key in pool.keys), "drain", until_ms),
-            lambda: pool.overrides.update({key: Override("drain", until_ms) for key in pool.keys}),
+            lambda: [self._world.set_override(pool, key, Override("drain", until_ms)) for key in pool.keys],
             is_guarded=True,
             insistence=0.9,
         )
 
     def end_override(self) -> Step | None:
-        overrides = [(name, key) for name, pool in self._world.pools.items() for key in pool.overrides]
-        if not overrides:
-            return None
-        name, key = self._rng.choice(overrides)
+        overrides = [(name, *row) for name, pool in self._world.pools.items() for row in pool.overrides]
+        return self._end_override(*self._rng.choice(overrides)) if overrides else None
+
+    def _end_override(self, name: str, key: str, kind: str) -> Step:
+        is_drain = kind == "drain"
         return Step(
-            f"endpoint undrain {name}/{key}",
-            ClearOverrides((EndpointKey(from_text(name), key),)),
-            lambda: self._world.pools[name].overrides.pop(key),
+            f"endpoint undrain {name}/{key}" if is_drain else f"endpoint force {name}/{key} auto",
+            ClearOverrides((EndpointKey(from_text(name), key),), ("drain",) if is_drain else ("up", "down")),
+            lambda: self._world.pools[name].overrides.pop((key, kind), None),
             is_guarded=True,
         )
 
@@ -553,8 +570,10 @@ class Steps:
         if not names:
             return None
         name = self._focus = self._rng.choice(names)
+        return self._start_maintenance(name, self._rng.choice([30, 3600]))
+
+    def _start_maintenance(self, name: str, seconds: int) -> Step:
         pool = self._world.pools[name]
-        seconds = self._rng.choice([30, 3600])
         until_ms = self._world.now_ms + 1000 * seconds
         return Step(
             f"service maintenance {name} on --for {seconds}s",
@@ -592,12 +611,13 @@ def _redefine(text: str, command: Command, pool: Pool, service: Service) -> Step
         drained = {
             site
             for key, site in old_sites.items()
-            if site and key in pool.overrides and pool.overrides[key].site == site
+            if site and (key, "drain") in pool.overrides and pool.overrides[key, "drain"].site == site
             if all(pool.is_withdrawn(other) for other in old_sites if old_sites[other] == site)
         }
         pool.service = service
         for endpoint in service.endpoints:
-            if endpoint.site in drained and old_sites.get(endpoint.key) != endpoint.site:
-                pool.overrides.setdefault(endpoint.key, Override("drain", site=endpoint.site))
+            has_override = pool.is_withdrawn(endpoint.key) or pool.is_forced_up(endpoint.key)
+            if endpoint.site in drained and old_sites.get(endpoint.key) != endpoint.site and not has_override:
+                pool.overrides[endpoint.key, "drain"] = Override("drain", site=endpoint.site)
 
     return Step(text, command, effect, is_guarded=True)

@@ -19,3 +19,13 @@ FALLBACK_SEEDS = (2043, 2050, 2099)
 )
 def test_promises_hold_after_every_step(seed: int) -> None:
     run_seed(seed)
+
+
+@pytest.mark.parametrize("seed", read_seeds("QDNS_VISITORS_SEEDS", USUAL_SEEDS))
+def test_promises_hold_in_every_scene(seed: int) -> None:
+    run_seed(seed, "scenes")
+
+
+@pytest.mark.parametrize("seed", read_seeds("QDNS_VISITORS_SEEDS", USUAL_SEEDS))
+def test_promises_hold_from_the_end_of_an_upgrade(seed: int) -> None:
+    run_seed(seed, "upgrade")

@@ -14,14 +14,25 @@ from node.cluster import freshness, lease_ttl
 from node.dns import classes, explain, transfer
 from node.health import selection
 from node.health.hosts import HostState
-from node.monitoring import service_problems
 from node.push import desired_rrsets
-from node.state import endpoints, former_records, state, write_caches
-from node.state.apply import health_evaluation, host_addresses, hosts, overrides, services, worse_answers
+from node.state import endpoints, former_records, service_health, state, write_caches
+from node.state.apply import (
+    health_evaluation,
+    holds,
+    host_addresses,
+    hosts,
+    outages,
+    overrides,
+    pools,
+    services,
+    votes,
+    worse_answers,
+)
+from node.state.changes import undo
 from node.zone import address_hints
 from node.zone.rrset import ALIAS, CNAME
 from tests.visitors.oracle import BrokenPromise
-from tests.visitors.run import USUAL_SEEDS, run_seed
+from tests.visitors.run import USUAL_SEEDS, HistoryKind, run_seed
 
 SEARCHED_SEEDS = range(100)
 
@@ -36,6 +47,7 @@ class Mutation(NamedTuple):
     """A part of ``BrokenPromise.promise``."""
     seed: int
     """A seed that finds it. It only saves the search."""
+    kind: HistoryKind = "random"
 
 
 def _without_rows_of(type_: int) -> Callable[..., Any]:
@@ -79,6 +91,39 @@ def _ignore_hold_of_ipv4(original, service, eligible):
     ready = original(service, eligible)
     steady = [endpoint for endpoint in ready if not endpoint.is_on_hold]
     return steady if len(steady) >= max(1, service.fail_open.count) else ready
+
+
+def _forget_outage(original, before, *arguments, **options):
+    return original(replace(before, is_down=False), *arguments, **options)
+
+
+def _trust_no_pool(original, *arguments, **options):
+    return replace(original(*arguments, **options), awaits_verdict=True)
+
+
+def _skip_timed_failback(original, draft, stored, key, row):
+    is_timed = stored.service.failback.kind == "after"
+    return replace(row, has_failed=False) if is_timed else original(draft, stored, key, row)
+
+
+def _count_every_blind_outage(_original, stored):
+    return {key: replace(row, has_failed=row.has_failed or row.is_blind) for key, row in stored.endpoints}
+
+
+def _drop_every_dead_fallback(_original, service, switched_off, *_):
+    return replace(service, fallback=tuple(key for key in service.fallback if str(key) not in switched_off))
+
+
+def _drop_every_stranger(_original, eligible, _last):
+    return {endpoint.key: "down" for endpoint in eligible if endpoint.is_foreign}
+
+
+def _in_format_4(original, old, new):
+    return original(old, replace(new, format=4))
+
+
+def _keep_last_override(original, parts):
+    return original(list(parts)[-1:])
 
 
 def _add_ipv4_of_all_priorities(original, service, eligible, chosen):
@@ -191,10 +236,94 @@ MUTATIONS = {
     ),
     # An outage ends only with a verdict.
     "outage waits for a verdict": Mutation(
-        health_evaluation, "_find_awaited", lambda *_: (), "outage ends without a verdict", 1
+        outages, "_find_awaited", lambda *_: (), "outage ends without a verdict", 1
     ),
     "pool that waits for a verdict": Mutation(
         endpoints, "_with_awaited_pools", lambda _, _stored, facts: facts, "gives", 7
+    ),
+    "outage waits outside dns": Mutation(outages, "_find_waiting", lambda *_: (), "outage ends", 0, "scenes"),
+    "failed newcomers": Mutation(selection, "_find_failed", lambda *_: [], "failed newcomers", 0, "scenes"),
+    # A pool without evidence wins no visitors.
+    "evidence of a pool": Mutation(pools, "_has_evidence", lambda *_: True, "is new", 0, "scenes"),
+    "drain repairs no pool": Mutation(pools, "_without_evidence", _forget_outage, "outage ends", 0, "scenes"),
+    "fallback of a pool": Mutation(pools, "_publishes_fallback", lambda *_: False, "is new", 0, "scenes"),
+    "trusted pool": Mutation(pools, "_without_evidence", _trust_no_pool, "waits without", 0, "scenes"),
+    "pool behind an alias": Mutation(
+        pools, "_behind_aliases", lambda _, _state, inner: inner, "waits without", 0, "scenes"
+    ),
+    # A failure is followed by its failback, and nothing else is.
+    "failback of a host name": Mutation(
+        holds, "has_host_failed", lambda *_: False, "without a failback", 0, "scenes"
+    ),
+    "host name remembers its failure": Mutation(
+        holds,
+        "remember_failure",
+        lambda _, _stored, _name, _before, after, _rows: after,
+        "without a failback",
+        0,
+        "scenes",
+    ),
+    "timed failback after a drain": Mutation(
+        holds, "await_failback", _skip_timed_failback, "without a failback", 0, "scenes"
+    ),
+    "failback after a power cut": Mutation(
+        holds, "with_takeovers", lambda _, stored: dict(stored.endpoints), "without a failback", 0, "scenes"
+    ),
+    "no failback after a lost uplink": Mutation(
+        holds, "with_takeovers", _count_every_blind_outage, "waits without", 0, "scenes"
+    ),
+    "failback after an undo": Mutation(
+        undo, "_find_returning", lambda *_: (), "without a failback", 0, "scenes"
+    ),
+    # In an outage, no visitor gets a wrong server, and no name is empty without need.
+    "fallback that is switched off": Mutation(
+        endpoints, "without_dead_fallbacks", lambda _, service, *_rest: service, "switched off", 0, "scenes"
+    ),
+    "last fallback stays": Mutation(
+        endpoints, "without_dead_fallbacks", _drop_every_dead_fallback, "withholds", 0, "scenes"
+    ),
+    "replica": Mutation(selection, "_has_replica", lambda *_: False, "may be a replica", 0, "scenes"),
+    "newcomer beside a replica": Mutation(
+        selection, "_find_new_servers", lambda *_: {}, "may be a replica", 0, "scenes"
+    ),
+    "last_good without a replica": Mutation(
+        selection, "_has_replica", lambda *_: True, "without a replica", 0, "scenes"
+    ),
+    "dead ipv4 and fail-open": Mutation(
+        selection, "_works_only_over_ipv6", lambda *_: False, "is down", 0, "scenes"
+    ),
+    "foreign certificate": Mutation(selection, "_find_strangers", lambda *_: {}, "stranger", 0, "scenes"),
+    "wrong name in the check": Mutation(
+        selection, "_find_strangers", _drop_every_stranger, "certificate empties", 0, "scenes"
+    ),
+    # The right writes are refused.
+    "write that empties last_good": Mutation(
+        worse_answers, "_find_replicas", lambda *_: [], "write empties", 0, "scenes"
+    ),
+    "batch that ends a maintenance": Mutation(
+        worse_answers, "_iter_worse", _in_format_4, "write takes", 0, "scenes"
+    ),
+    "missing cname fallback": Mutation(
+        worse_answers, "_has_addresses", lambda *_: True, "write takes", 0, "scenes"
+    ),
+    "repair of a pool": Mutation(
+        worse_answers, "_repairs_pool", lambda *_: False, "repair is refused", 0, "scenes"
+    ),
+    # Overrides and maintenances end alone.
+    "drained and forced down": Mutation(
+        overrides, "join_overrides", _keep_last_override, "is drained", 0, "scenes"
+    ),
+    "planned and running maintenance": Mutation(
+        overrides,
+        "split_maintenance",
+        lambda original, both: (None, original(both)[1]),
+        "maintenance is lost",
+        0,
+        "scenes",
+    ),
+    # The new rules apply from the end of the upgrade.
+    "evaluation after an upgrade": Mutation(
+        votes, "reevaluate_older_services", lambda *_: None, "gives", 0, "upgrade"
     ),
     # Maintenance freezes verdicts and nothing else, hides nothing, and ends.
     "frozen verdicts": Mutation(health_evaluation, "_freeze_verdicts", lambda *_: {}, "check acts", 4),
@@ -202,7 +331,7 @@ MUTATIONS = {
         health_evaluation, "current_selection", _freeze_answer, "is drained", 1
     ),
     "dead address during maintenance": Mutation(
-        service_problems, "dead_published", lambda *_: [], "status hides", 3
+        service_health, "dead_published", lambda *_: [], "status hides", 3
     ),
     "end of maintenance": Mutation(overrides, "_update_maintenance", lambda *_: None, "does not end", 0),
     # A push target follows.
@@ -241,7 +370,7 @@ def _find_seed(mutation: Mutation) -> int | None:
     with patch.object(mutation.owner, mutation.attribute, replacement):
         for seed in dict.fromkeys((mutation.seed, *SEARCHED_SEEDS)):
             try:
-                run_seed(seed)
+                run_seed(seed, mutation.kind)
             except BrokenPromise as error:
                 if mutation.promise in error.promise:
                     return seed

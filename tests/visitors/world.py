@@ -1,6 +1,8 @@
 """What operators have defined and what voters have seen. It follows the accepted commands, not the State."""
 
+from collections import Counter
 from dataclasses import dataclass, field
+from enum import Enum
 from typing import NamedTuple
 
 from node.health.service import Service
@@ -37,6 +39,26 @@ class Pointer(NamedTuple):
     ttl: int
 
 
+class Standing(Enum):
+    """What a service or ALIAS can know of a host name. Only a pool can be other than trusted."""
+
+    TRUSTED = "trusted"
+    UNPROVEN = "unproven"
+    """It has no evidence that a server works, but has not failed."""
+    FAILED = "failed"
+    """It was down, and has had no evidence since."""
+    DOWN = "down"
+
+
+class Failure(NamedTuple):
+    """How a server fails its check."""
+
+    accepts_connections: bool = False
+    is_foreign: bool = False
+    is_blind: bool = False
+    """Whether nothing else answers the nodes either."""
+
+
 @dataclass
 class Override:
     kind: str
@@ -59,6 +81,14 @@ class Target:
     undrained_index: int = 0
     is_inner_down: bool = False
     """Whether its endpoint is a service that is down."""
+    failure: Failure = field(default_factory=Failure)
+    """What the voters have reported with their last "down"."""
+    verdict_index: int = 0
+    """The last log index before the votes that changed ``is_up``."""
+    is_frozen_up: bool = False
+    """Whether it has been up during the running maintenance."""
+    has_stale_verdict: bool = False
+    """Whether its "down" is from before the end of a drain."""
 
 
 @dataclass
@@ -66,7 +96,8 @@ class Pool:
     """A service with its overrides and targets, both by address or host name."""
 
     service: Service
-    overrides: dict[str, Override] = field(default_factory=dict)
+    overrides: dict[tuple[str, str], Override] = field(default_factory=dict)
+    """By key and kind, as an endpoint can be drained and forced down at once."""
     hosts: dict[str, str] = field(default_factory=dict)
     """The endpoint to which each address belongs."""
     priorities: dict[str, int] = field(default_factory=dict)
@@ -82,6 +113,22 @@ class Pool:
     """Whether it was created by the last entry."""
     maintenance_until_ms: int = 0
     """0 outside maintenance."""
+    planned_ms: tuple[int, int] | None = None
+    """The start and end of a maintenance that is still to come."""
+    given: set[str] = field(default_factory=set)
+    """What it published at the last check."""
+    given_hosts: set[str] = field(default_factory=set)
+    """The endpoints of those addresses."""
+    was_down: bool = False
+    """Whether the status said at the last check that it is down."""
+    working: set[str] = field(default_factory=set)
+    """The endpoints and addresses that were healthy when they were last in DNS, and have not been drained since."""
+    may_be_held: set[str] = field(default_factory=set)
+    """The endpoints and addresses that have failed since their last failback. Only these can be on hold."""
+    just_failed: set[str] = field(default_factory=set)
+    """The endpoints of which an address in DNS has been voted down since the last check. It may be gone by now."""
+    owed_failbacks: dict[str, int] = field(default_factory=dict)
+    """The endpoints and addresses that must wait for a failback, each with the last time when it did not work."""
     is_reported_down: bool = False
     """Whether the status says that it is down. During maintenance, services that follow it go by that."""
     is_in_ipv4_outage: bool = False
@@ -109,10 +156,14 @@ class Pool:
         return self.service.mode == "active-standby" and not self.service.separate_families
 
     def is_withdrawn(self, key: str) -> bool:
-        return key in self.overrides and self.overrides[key].kind != "up"
+        return (key, "drain") in self.overrides or (key, "down") in self.overrides
 
     def is_forced_up(self, key: str) -> bool:
-        return key in self.overrides and self.overrides[key].kind == "up"
+        return (key, "up") in self.overrides
+
+    def takes(self, address: str) -> bool:
+        """Return whether its ``family`` allows this address of a host name."""
+        return self.service.family in ("both", "ipv6" if ":" in address else "ipv4")
 
 
 @dataclass
@@ -129,6 +180,27 @@ class World:
     signed: set[str] = field(default_factory=set)
     still_down: set[tuple[str, str]] = field(default_factory=set)
     """Pairs of a publisher and a host name that was down when it stopped resolving. The State says which."""
+    standings: dict[tuple[str, str], Standing] = field(default_factory=dict)
+    """The standing of each publisher's host names at the last check. A new publisher starts with trust."""
+    failures: dict[str, Failure] = field(default_factory=dict)
+    """How some of the dead servers fail."""
+    has_old_format: bool = False
+    """Whether the cluster still has format 4, for which the oracle makes no promises."""
+    reached: Counter[str] = field(default_factory=Counter)
+    """How often each of the rarer rules had something to decide."""
+
+    def failure_of(self, key: str) -> Failure:
+        """Return how a dead server fails. Unless a step has said otherwise, some answer 503 and others are gone."""
+        failure = self.failures.get(key, Failure(accepts_connections=key.endswith(("1", "3", "5"))))
+        return failure._replace(is_foreign=False) if self.has_old_format else failure
+
+    def set_override(self, pool: Pool, key: str, override: Override) -> None:
+        """Only a drain and a "force down" stand side by side. Any other override replaces the former ones."""
+        for kind in ("drain", "down", "up"):
+            if kind != override.kind and (self.has_old_format or "up" in (kind, override.kind)):
+                pool.overrides.pop((key, kind), None)
+        pool.overrides[key, override.kind] = override
+        self.reached["drained and forced down"] += {(key, "drain"), (key, "down")} <= pool.overrides.keys()
 
     def is_publisher(self, name: str) -> bool:
         return name in self.pools or name in self.aliases

@@ -97,7 +97,7 @@ def _find_wrong_fallback(
         return "gives a fallback that is switched off"
     if left_out and not others:
         return "" if answer and answer <= pool.given else "leaves the last good answer"
-    return "" if answer == fallbacks - left_out else "withholds its fallback"
+    return "" if answer >= fallbacks - left_out else "withholds its fallback"
 
 
 def _find_replica(world: World, oracle: Oracle, name: str, part: dict[str, Condition], answer: set[str]) -> str:

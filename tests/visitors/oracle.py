@@ -348,7 +348,11 @@ class Oracle:
         """Return whether a service has or had a dead IPv4 address, and no good one in DNS apart from its fallback."""
         pool = self._world.pools[name]
         conditions = self.conditions(name)
-        has_failed = pool.has_lost_ipv4 or Condition.DOWN in _of_type("A", conditions).values()
+        # A verdict from before the end of a drain starts no outage, unless the address is in DNS.
+        stale = {key for key, target in pool.targets.items() if target.has_stale_verdict} - self.published(name)
+        has_failed = pool.has_lost_ipv4 or any(
+            conditions[key] is Condition.DOWN for key in _of_type("A", conditions).keys() - stale
+        )
         if pool.maintenance_until_ms or not has_failed:
             return False
         given = self._given_endpoints(name)
@@ -521,6 +525,12 @@ class Oracle:
         up = {key for key, target in pool.targets.items() if target.is_up}
         # A service that checks the name of a pool may have found it down before the wait.
         is_name_awaited = pool.is_checked and any(self._is_awaited(key) for key in given if not is_address(key))
+        # A failed pool stays down while it gives its fallback.
+        failed = [
+            key for key in pool.keys if not is_address(key) and self.standing(name, key) is Standing.FAILED
+        ]
+        lent = {address for host in failed for address in self._inherited_fallbacks(host)}
+        is_name_awaited = is_name_awaited or (bool(given) and lent.issuperset(given))
         return Served(
             pool.keys,
             given,

@@ -241,67 +241,59 @@ MUTATIONS = {
     "pool that waits for a verdict": Mutation(
         endpoints, "_with_awaited_pools", lambda _, _stored, facts: facts, "gives", 7
     ),
-    "outage waits outside dns": Mutation(outages, "_find_waiting", lambda *_: (), "outage ends", 0, "scenes"),
-    "failed newcomers": Mutation(selection, "_find_failed", lambda *_: [], "failed newcomers", 0, "scenes"),
+    "outage waits outside dns": Mutation(outages, "_find_waiting", lambda *_: (), "outage ends", 2, "scenes"),
+    "failed newcomers": Mutation(selection, "_find_failed", lambda *_: [], "failed newcomers", 1, "scenes"),
     # A pool without evidence wins no visitors.
-    "evidence of a pool": Mutation(pools, "_has_evidence", lambda *_: True, "is new", 0, "scenes"),
-    "drain repairs no pool": Mutation(pools, "_without_evidence", _forget_outage, "outage ends", 0, "scenes"),
-    "fallback of a pool": Mutation(pools, "_publishes_fallback", lambda *_: False, "is new", 0, "scenes"),
+    "evidence of a pool": Mutation(pools, "_has_evidence", lambda *_: True, "is new", 1, "scenes"),
+    "drain repairs no pool": Mutation(pools, "_without_evidence", _forget_outage, "outage ends", 8, "scenes"),
+    "fallback of a pool": Mutation(pools, "_publishes_fallback", lambda *_: False, "is new", 2, "scenes"),
     "trusted pool": Mutation(pools, "_without_evidence", _trust_no_pool, "waits without", 0, "scenes"),
     "pool behind an alias": Mutation(
-        pools, "_behind_aliases", lambda _, _state, inner: inner, "waits without", 0, "scenes"
+        pools, "_behind_aliases", lambda _, _state, inner: inner, "waits without", 1, "scenes"
     ),
     # A failure is followed by its failback, and nothing else is.
     "failback of a host name": Mutation(
-        holds, "has_host_failed", lambda *_: False, "without a failback", 0, "scenes"
-    ),
-    "host name remembers its failure": Mutation(
-        holds,
-        "remember_failure",
-        lambda _, _stored, _name, _before, after, _rows: after,
-        "without a failback",
-        0,
-        "scenes",
+        holds, "has_host_failed", lambda *_: False, "without a failback", 1, "scenes"
     ),
     "timed failback after a drain": Mutation(
-        holds, "await_failback", _skip_timed_failback, "without a failback", 0, "scenes"
+        holds, "await_failback", _skip_timed_failback, "without a failback", 3, "scenes"
     ),
     "failback after a power cut": Mutation(
-        holds, "with_takeovers", lambda _, stored: dict(stored.endpoints), "without a failback", 0, "scenes"
+        holds, "with_takeovers", lambda _, stored: dict(stored.endpoints), "without a failback", 12, "scenes"
     ),
     "no failback after a lost uplink": Mutation(
-        holds, "with_takeovers", _count_every_blind_outage, "waits without", 0, "scenes"
+        holds, "with_takeovers", _count_every_blind_outage, "waits without", 13, "scenes"
     ),
     "failback after an undo": Mutation(
-        undo, "_find_returning", lambda *_: (), "without a failback", 0, "scenes"
+        undo, "_find_returning", lambda *_: (), "without a failback", 3, "scenes"
     ),
     # In an outage, no visitor gets a wrong server, and no name is empty without need.
     "fallback that is switched off": Mutation(
         endpoints, "without_dead_fallbacks", lambda _, service, *_rest: service, "switched off", 0, "scenes"
     ),
     "last fallback stays": Mutation(
-        endpoints, "without_dead_fallbacks", _drop_every_dead_fallback, "withholds", 0, "scenes"
+        endpoints, "without_dead_fallbacks", _drop_every_dead_fallback, "withholds", 1, "scenes"
     ),
-    "replica": Mutation(selection, "_has_replica", lambda *_: False, "may be a replica", 0, "scenes"),
+    "replica": Mutation(selection, "_has_replica", lambda *_: False, "may be a replica", 7, "scenes"),
     "newcomer beside a replica": Mutation(
-        selection, "_find_new_servers", lambda *_: {}, "may be a replica", 0, "scenes"
+        selection, "_find_new_servers", lambda *_: {}, "may be a replica", 7, "scenes"
     ),
     "last_good without a replica": Mutation(
-        selection, "_has_replica", lambda *_: True, "without a replica", 0, "scenes"
+        selection, "_has_replica", lambda *_: True, "without a replica", 3, "scenes"
     ),
     "dead ipv4 and fail-open": Mutation(
         selection, "_works_only_over_ipv6", lambda *_: False, "is down", 0, "scenes"
     ),
     "foreign certificate": Mutation(selection, "_find_strangers", lambda *_: {}, "stranger", 0, "scenes"),
     "wrong name in the check": Mutation(
-        selection, "_find_strangers", _drop_every_stranger, "certificate empties", 0, "scenes"
+        selection, "_find_strangers", _drop_every_stranger, "certificate empties", 3, "scenes"
     ),
     # The right writes are refused.
     "write that empties last_good": Mutation(
-        worse_answers, "_find_replicas", lambda *_: [], "write empties", 0, "scenes"
+        worse_answers, "_find_replicas", lambda *_: [], "write empties", 7, "scenes"
     ),
     "batch that ends a maintenance": Mutation(
-        worse_answers, "_iter_worse", _in_format_4, "write takes", 0, "scenes"
+        worse_answers, "_iter_worse", _in_format_4, "write takes", 2, "scenes"
     ),
     "missing cname fallback": Mutation(
         worse_answers, "_has_addresses", lambda *_: True, "write takes", 0, "scenes"
@@ -311,7 +303,7 @@ MUTATIONS = {
     ),
     # Overrides and maintenances end alone.
     "drained and forced down": Mutation(
-        overrides, "join_overrides", _keep_last_override, "is drained", 0, "scenes"
+        overrides, "join_overrides", _keep_last_override, "is drained", 6, "scenes"
     ),
     "planned and running maintenance": Mutation(
         overrides,

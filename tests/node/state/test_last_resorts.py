@@ -7,6 +7,7 @@ import pytest
 from node.health.service import HostName
 from node.state.model.command import BatchCommand, CastVotes, HealthVote
 from node.state.model.command_types import SetMaintenance, SetOverrides
+from node.state.state import Refused
 from node.zone.name import from_text
 from tests.support.state.failures import FailureCluster, endpoint_keys
 from tests.support.state.hosts import NODES, pool, record, unvalidated
@@ -78,6 +79,44 @@ def test_drain_of_the_dead_primary_empties_the_name_only_on_purpose() -> None:
     assert f"last_good does not move to {SECOND}" in refusal
     cluster.drain(WWW, FIRST, allow_empty=True)
     assert cluster.answer(WWW) == ""
+
+
+def with_stopped_replica() -> FailureCluster:
+    cluster = with_dead_primary()
+    cluster.drain(WWW, FIRST, allow_empty=True)
+    cluster.down(WWW, SECOND)
+    return cluster
+
+
+def test_replica_that_restarts_does_not_get_the_empty_name() -> None:
+    cluster = with_stopped_replica()
+    assert cluster.answer(WWW) == ""
+    cluster.down(WWW, SECOND, accepts_connections=True)
+    assert cluster.answer(WWW) == ""
+    cluster.up(WWW, SECOND)
+    assert cluster.answer(WWW) == SECOND
+
+
+def test_stopped_replica_is_forgotten_when_the_name_has_an_address_again() -> None:
+    cluster = with_stopped_replica()
+    cluster.undrain(WWW, FIRST)
+    cluster.up(WWW, FIRST)
+    cluster.down(WWW, FIRST)
+    cluster.drain(WWW, FIRST)
+    assert cluster.answer(WWW) == SECOND
+
+
+def test_refused_replacement_of_the_dead_primary_has_a_hint_that_works() -> None:
+    cluster = with_dead_primary()
+    replacement = pool(WWW, THIRD, SECOND, when_down="last_good")
+    refusal = cluster.try_(replacement).result
+    assert isinstance(refusal, Refused)
+    assert refusal.hint.startswith("add the new endpoint in a change of its own, and wait until it is up")
+
+    cluster.do(pool(WWW, FIRST, SECOND, THIRD, when_down="last_good"))
+    cluster.up(WWW, THIRD)
+    cluster.do(replacement)
+    assert cluster.answer(WWW) == THIRD
 
 
 @pytest.mark.parametrize(("witnesses", "answer"), [(1, SECOND), (2, FIRST)])

@@ -85,10 +85,17 @@ def _find_awaited(stored: ServiceState, selection: Selection, keys: Sequence[str
 
 
 def _find_waiting(stored: ServiceState, selection: Selection, keys: Sequence[str]) -> tuple[str, ...]:
-    """Rule 3: return those of these rows that stay out of DNS until they get a verdict."""
+    """Rule 3: return those of these rows that stay out of DNS until they get a verdict.
+
+    A verdict from before an undrain does not count.
+    """
     if stored.format < 5 or stored.proven:
         return ()
     reasons = dict(selection.reasons)
-    failed = {key for key, state in charge_for_loop(stored.endpoints, 2) if state.verdict == "down"}
+    failed = {
+        key
+        for key, state in charge_for_loop(stored.endpoints, 2)
+        if state.verdict == "down" and state.index >= state.undrained_index
+    }
     failed -= awaited_pool_keys(stored)
     return tuple(key for key in keys if reasons[key] == "new" and key not in failed)

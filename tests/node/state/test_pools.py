@@ -256,3 +256,19 @@ def test_new_rules_apply_after_the_restore_of_an_older_backup() -> None:
     cluster.state = restore(cluster.state).state
     cluster.wait(1)
     assert cluster.answer(WWW) == STANDBY
+
+
+def test_outage_lasts_while_an_undrained_endpoint_has_only_its_old_verdict() -> None:
+    newcomer = "2001:db8::2"
+    cluster = FailureCluster()
+    cluster.create(pool(WWW, IPV6, **WITH_APOLOGY))
+    cluster.drain(WWW, IPV6)
+    cluster.down(WWW, IPV6)
+    cluster.do(pool(WWW, IPV6, newcomer, **WITH_APOLOGY))
+    cluster.down(WWW, newcomer)
+    cluster.undrain(WWW, IPV6)
+    cluster.do(pool(WWW, IPV6, **WITH_APOLOGY))
+    cluster.down(WWW, IPV6)
+    assert cluster.alerts(WWW) == ["service.down"]
+    cluster.up(WWW, IPV6)
+    assert cluster.alerts(WWW) == ["service.up"]

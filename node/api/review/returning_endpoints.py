@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from node.api.review.outcome import Intent, Outcome
 from node.api.review.services import find_redefined
-from node.health.endpoint_texts import OVERRIDE_TEXTS
+from node.health.endpoint_texts import describe_overrides
 from node.state.endpoints import effective_overrides, endpoint_names
 from node.state.model.command import DeleteService
 from node.state.state import ServiceState
@@ -52,4 +52,4 @@ def _describe_held(stored: ServiceState) -> dict[str, str]:
     if stored.service.failback.kind == "manual":
         failed = {key for key, row in stored.endpoints if row.is_waiting or row.has_failed}
         held = dict.fromkeys(failed.difference(stored.published), "waiting for its failback")
-    return held | {key: OVERRIDE_TEXTS[override.kind] for key, override in stored.overrides}
+    return held | {key: describe_overrides(override.kinds) for key, override in stored.overrides}

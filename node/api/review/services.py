@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from node.api.review.outcome import Outcome
-from node.health.endpoint_texts import OVERRIDE_TEXTS
+from node.health.endpoint_texts import describe_overrides
 from node.health.fail_open import write_fail_open
 from node.health.terms import PUBLISHED_UNCHECKED
 from node.state.endpoints import (
@@ -111,7 +111,7 @@ def _iter_override_warnings(state: State, command: SetOverrides | ClearOverrides
             is_wanted = isinstance(command, SetOverrides) and override is not None and override.kind == "up"
             if override is not None and not is_wanted and EndpointKey(fqdn, address) in named:
                 yield (
-                    f"{format_name(fqdn)}: {address} stays {OVERRIDE_TEXTS[override.kind]}, "
+                    f"{format_name(fqdn)}: {address} stays {describe_overrides(override.kinds)}, "
                     f"as its host name {health.host} is"
                 )
 

@@ -13,7 +13,7 @@ from node.health.fail_open import FailOpen
 from node.health.service import Endpoint
 from node.monitoring.context import Token
 from node.state.apply.push_targets import TARGET
-from node.state.model.command import ChangeZone, PutService, PutZone
+from node.state.model.command import ChangeZone, DeleteEndpoint, PutService, PutZone
 from node.state.model.command_types import (
     ApplySchedule,
     ClearOverrides,
@@ -424,12 +424,11 @@ def act(api: Api, action: str, pattern: str = ONE) -> int:
 @pytest.mark.parametrize(
     ("actions", "kinds"),
     [
-        (("force-down", "drain", "undrain"), {"down"}),
-        (("force-down", "drain", "undrain", "undrain"), {"down"}),
+        (("force-down", "drain", "release"), {"down"}),
+        (("force-down", "drain", "release", "release"), {"down"}),
         (("force-down", "drain", "force-auto"), {"drain"}),
-        (("force-down", "drain", "undrain", "force-auto", "force-down", "undrain"), set()),
-        (("force-down", "drain", "release"), set()),
-        (("force-down", "undrain"), set()),
+        (("force-down", "drain", "release", "force-auto", "force-down", "release"), set()),
+        (("force-down", "release"), set()),
         (("drain", "force-auto"), {"drain"}),
     ],
 )
@@ -443,15 +442,28 @@ def test_undrain_after_the_timer_keeps_the_failover(api: Api) -> None:
     api.put(f"{WWW}/endpoints/{ONE}/drain", json={"for_s": 60})
     api.put(f"{WWW}/failover", json={"to": TWO})
     api.cluster.do(ApplySchedule(NOW_MS + 60_000))
-    assert act(api, "undrain") == 409
+    assert act(api, "release") == 200
     assert in_dns(api) == [TWO]
 
 
-def test_undrain_of_several_keeps_a_force(api: Api) -> None:
+@pytest.mark.parametrize("times", [1, 2])
+def test_undrain_of_several_keeps_a_force(api: Api, times: int) -> None:
     act(api, "drain")
     act(api, "force-down", SIX)
-    assert act(api, "undrain", "*") == 200
+    for _ in range(times):
+        assert act(api, "release", "*") == 200
     assert [kinds_of(api, address) for address in (ONE, SIX)] == [set(), {"down"}]
+
+
+def test_endpoint_that_is_added_again_has_met_no_drain(api: Api) -> None:
+    for action in ("force-down", "drain", "release"):
+        act(api, action)
+    definition = api.cluster.state.services[NAME].service
+    api.cluster.do(DeleteEndpoint(NAME, ONE))
+    api.cluster.do(PutService(definition))
+    act(api, "force-down")
+    act(api, "release")
+    assert not kinds_of(api, ONE)
 
 
 def test_endpoint_shows_its_drain_and_its_force(api: Api) -> None:

@@ -287,6 +287,12 @@ def test_rename_with_a_drained_endpoint_is_refused(api: Api) -> None:
     assert "192.0.2.10 is drained in www.example.org" in response.json()["detail"]
 
 
+def test_refusal_of_a_rename_names_both_overrides(api: Api) -> None:
+    drain(api)
+    api.put("/v1/services/www.example.org/endpoints/192.0.2.10/force", json={"verdict": "down"})
+    assert "192.0.2.10 is drained and forced down in" in rename(api).json()["detail"]
+
+
 def test_rename_with_an_endpoint_that_waits_for_its_failback_is_refused(api: Api) -> None:
     body = {"healthcheck": "tcp://{}:80", "endpoints": ["192.0.2.1", "192.0.2.2"]}
     api.put("/v1/services/db.example.org", json=body | {"mode": "active-standby", "failback": "manual"})

@@ -1,11 +1,7 @@
 """``qdns`` shows a drain beside a force, and a planned maintenance beside a running one."""
 
-from typing import Literal
-
 import pytest
 
-from node.api.v1 import overrides
-from tests.support.api.fake_cluster import WWW, FakeCluster
 from tests.support.cli.results import RunCommands
 
 PLACE = "www.example.org/192.0.2.10"
@@ -20,8 +16,8 @@ TWO_WINDOWS = (f"{MAINTENANCE} on --start 24h --reason move", f"{MAINTENANCE} on
         ("service show www.example.org", "192.0.2.10: ◌ drained until"),
         ("service show www.example.org", "192.0.2.10: ⚑ forced down, by local: promoted"),
         ("endpoint list", "◌ drained and ⚑ forced down"),
-        (f"endpoint drain {PLACE}", "out of DNS, now drained and forced down"),
-        (f"endpoint force {PLACE} auto", "released: out of DNS, still drained"),
+        (f"endpoint drain {PLACE}", "out of DNS (drained and forced down)"),
+        (f"endpoint force {PLACE} auto", "released: out of DNS (drained)"),
         (f"endpoint force {PLACE} down --for 2h", "\nends "),
     ],
 )
@@ -35,17 +31,10 @@ def test_lasting_force_does_not_show_the_end_of_the_drain(run_commands: RunComma
     assert "ends" not in result.out
 
 
-def test_undrain_works_with_a_node_of_an_earlier_release(
-    run_commands: RunCommands, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    class FormerBody(overrides.DrainBody, kw_only=True):
-        endpoints: list[str]
-        action: Literal["drain", "force-up", "force-down", "release", "failback"]
-
-    monkeypatch.setattr(overrides, "OverridesBody", FormerBody)
-    _, result = run_commands(f"endpoint drain {PLACE}", f"endpoint undrain {PLACE}")
+def test_undrain_can_be_repeated_during_a_force(run_commands: RunCommands) -> None:
+    *_, result = run_commands(*BOTH, f"endpoint undrain {PLACE}", f"endpoint undrain {PLACE}")
     assert result.code == 0
-    assert not cluster.state.services[WWW].overrides
+    assert "already undrained: out of DNS (forced down)" in result.out
 
 
 @pytest.mark.parametrize("shown", ["maintenance: no automatic failover until", "by local: move"])

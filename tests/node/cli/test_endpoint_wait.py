@@ -56,7 +56,7 @@ def test_undrain_fails_while_a_force_remains(run_commands: RunCommands) -> None:
         f"endpoint force {place} down", f"endpoint drain {place}", f"endpoint undrain {place} --wait all"
     )
     assert result.code == 13
-    assert "undrained: out of DNS, still forced down" in result.out
+    assert "undrained: out of DNS (forced down)" in result.out
 
 
 def test_end_of_a_failover_does_not_wait_for_a_drained_endpoint(

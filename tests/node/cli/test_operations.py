@@ -64,7 +64,7 @@ def test_drain_of_last_endpoint(qdns: Qdns, serve: Serve) -> None:
             ("endpoint", "undrain", "a/b", "c/d"),
             "POST",
             "/v1/overrides",
-            {"endpoints": ["a/b", "c/d"], "action": "undrain"},
+            {"endpoints": ["a/b", "c/d"], "action": "release"},
         ),
         (
             ("endpoint", "force", "a/b", "down"),

@@ -149,6 +149,8 @@ def test_forced_endpoint_that_joins_a_drained_site_is_drained_too() -> None:
         ((DOWN, DRAIN, UP), 2, ["drain", "down"]),
         ((DRAIN, UNDRAIN, DOWN), 1, ["drain", "down"]),
         ((DOWN, DRAIN, UNDRAIN, UP), 2, ["up"]),
+        ((UP, DRAIN, DOWN), 1, ["drain", "down"]),
+        ((UP, DOWN, DRAIN), 1, ["drain", "down"]),
     ],
 )
 def test_undo_changes_only_its_own_override(

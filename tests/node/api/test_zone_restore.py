@@ -323,7 +323,7 @@ def test_restore_keeps_both_overrides_and_both_maintenances(api: Api) -> None:
     delete(api)
     restore(api, saved)
     stored = api.cluster.state.services[WWW]
-    assert dict(stored.overrides)["192.0.2.10"].kinds == {"drain", "down"}
+    assert dict(stored.overrides)["192.0.2.10"].kinds == ("drain", "down")
     assert stored.maintenance is not None
     assert [part.from_ms for part in stored.maintenance.parts] == [0, plan.from_ms]
 
@@ -405,9 +405,12 @@ def test_flapping_host_name_with_heartbeats_keeps_its_hold(api: Api) -> None:
         assert {key: row.hold.kind for key, row in stored.endpoints if row.hold} == {host: "flapping"}
 
 
-@pytest.mark.parametrize("settings", [*TIMED_HOLDS, {"failback": Failback("manual")}])
-def test_lost_hold_of_an_unresolved_host_name_is_reported(
-    api: Api, monkeypatch: pytest.MonkeyPatch, settings: dict[str, Any]
+@pytest.mark.parametrize(
+    ("settings", "is_lost"),
+    [(TIMED_HOLDS[0], False), (TIMED_HOLDS[1], True), ({"failback": Failback("manual")}, False)],
+)
+def test_hold_of_an_unresolved_host_name_is_kept_or_reported(
+    api: Api, monkeypatch: pytest.MonkeyPatch, settings: dict[str, Any], is_lost: bool
 ) -> None:
     async def find_nothing(_context: object, _identity: object, command: Any) -> Any:
         return command, []
@@ -425,8 +428,8 @@ def test_lost_hold_of_an_unresolved_host_name_is_reported(
     problems = restore(api, saved)["problems"]
     do(api, *(ReportAddresses(name, (AddressReport(WWW, host, (address,)),)) for name, _site in SITES))
     api.cluster.vote(address, True)
-    assert address in api.cluster.state.services[WWW].published
-    assert problems[-1].startswith(f"www.example.org/{host} ")
+    assert (address in api.cluster.state.services[WWW].published) == is_lost
+    assert problems[-1].startswith(f"www.example.org/{host} ") == is_lost
 
 
 @pytest.mark.parametrize("is_voted_down", [False, True])

@@ -424,7 +424,7 @@ def test_drain_everywhere_includes_an_endpoint_that_is_forced_down(api: Api) -> 
     api.cluster.do(SetOverrides((EndpointKey(NEW, "192.0.2.10"),), "down"))
     send(api, SERVICE, action="drain", endpoint="192.0.2.10")
     send(api, SERVICE, action="drain-everywhere", endpoint="192.0.2.10")
-    assert dict(api.cluster.state.services[NEW].overrides)["192.0.2.10"].kinds == {"drain", "down"}
+    assert dict(api.cluster.state.services[NEW].overrides)["192.0.2.10"].kinds == ("drain", "down")
 
 
 def test_pages_show_a_drain_and_a_force(api: Api) -> None:

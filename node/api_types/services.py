@@ -194,8 +194,8 @@ class ServiceSummary(Struct):
 
     @property
     def failed_endpoints(self) -> list[EndpointRow]:
-        """The counted endpoints that are down and have no override."""
-        return [row for row in self.counted_endpoints if row.verdict == "down" and not row.override]
+        """The rows of ``health.failed``."""
+        return [row for row in self.endpoints if row.address in self.health.failed]
 
     @property
     def names(self) -> dict[str, str]:

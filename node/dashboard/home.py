@@ -190,7 +190,7 @@ def _describe_failure(problem: StatusProblem, service: ServiceSummary) -> tuple[
     down = service.failed_endpoints
     votes = [vote for endpoint in down for vote in endpoint.votes if not vote.up]
     # A host name without an address has no votes. During a wait, the problem is about the new server, not the dead one.
-    if not votes or (service.health.is_down and service.health.awaited):
+    if not votes or service.health.is_still_down:
         return "", as_sentence(problem.text), ""
     evidence = Counter(vote.evidence for vote in votes).most_common(1)[0][0] or "Failed checks"
     nodes = sorted({vote.node for vote in votes})

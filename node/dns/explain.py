@@ -386,7 +386,7 @@ def _warning_lines(state: State, publisher: Publisher) -> Iterator[Line]:
     if stored is None:
         return
     health = assess_service(stored)
-    if health.state != "up" or health.awaited:
+    if health.is_remarkable:
         yield Line(1, health.text)
     yield from (Line(1, text) for text in describe_families(stored, stored.published))
 

@@ -59,6 +59,16 @@ class ServiceHealth(msgspec.Struct, frozen=True):
         """Whether a failure keeps visitors from all endpoints, at least those without IPv6."""
         return self.state in ("down", "ipv4_down")
 
+    @property
+    def is_still_down(self) -> bool:
+        """Whether its outage lasts until an endpoint gets its first verdict."""
+        return self.is_down and bool(self.awaited)
+
+    @property
+    def is_remarkable(self) -> bool:
+        """Whether ``text`` says more than that the service is up."""
+        return self.state != "up" or bool(self.awaited)
+
 
 class Line(msgspec.Struct, frozen=True):
     """One sentence; lines of more ``depth`` explain the one above them."""

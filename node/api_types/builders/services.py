@@ -1,7 +1,6 @@
 """Services and their endpoints in responses and pages."""
 
 from collections.abc import Iterator
-from typing import Any
 
 import msgspec
 from msgspec.structs import asdict
@@ -109,8 +108,10 @@ def _iter_endpoint_rows(stored: ServiceState) -> Iterator[EndpointRow]:
     for endpoint, health in iter_endpoints(stored):
         address = endpoint.key
         is_published = address in stored.published
+        settings = asdict(endpoint)
+        settings["address"] = address
         yield EndpointRow(
-            **dict[str, Any](msgspec.structs.asdict(endpoint), address=address),
+            **settings,
             verdict=health.verdict,
             published=is_published,
             reason=reasons[address],

@@ -23,7 +23,7 @@ def test_all_views_show_a_name_without_an_address(run_commands: RunCommands, clu
     assert run_commands("service list -o csv")[0].out.rstrip().endswith(",no_address")
     (status,) = run_commands("status")
     assert status.code == 10
-    assert status.out.startswith(f"{WWW} is without an address. Cluster")
+    assert status.out.startswith(f"{WWW} is missing addresses. Cluster")
     assert f'qdns_service_no_address{{service="{WWW}"}} 1' in api.get("/metrics").text
     assert f'qdns_service_down{{service="{WWW}"}} 0' in api.get("/metrics").text
 

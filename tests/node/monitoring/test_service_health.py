@@ -36,6 +36,7 @@ HOST = "host.example.org"
 ONE = "192.0.2.1"
 TWO = "192.0.2.2"
 NEW = "192.0.2.3"
+IPV6 = "2001:db8::1"
 SORRY = "198.51.100.1"
 WITH_FALLBACK: dict[str, Any] = {"fallback": (IpAddress(SORRY),), "when_down": "fallback"}
 DATABASE: dict[str, Any] = {"when_down": "last_good"}
@@ -166,6 +167,29 @@ def test_service_whose_only_pool_is_drained_has_no_address(answer: str) -> None:
     assert site.codes() == [("no_address", "warning")]
 
 
+@pytest.mark.parametrize("name", [WWW, EU], ids=["own", "of a pool"])
+def test_name_whose_ipv4_endpoints_are_drained_is_a_warning(name: str) -> None:
+    site = Site(name)
+    site.do(pool(name, ONE, TWO, IPV6))
+    site.vote(name, IPV6, up=True)
+    if name == EU:
+        site.do(unchecked(WWW, EU))
+    site.override("drain", ONE)
+    assert site.codes() == []
+    site.override("drain", TWO)
+    assert site.codes() == [("no_address", "warning")]
+    assert site.health.text.startswith(f"{WWW} has no IPv4 address")
+    assert in_dns(service_row(site.stored)).endswith("(no IPv4)")
+
+
+@pytest.mark.parametrize("standbys", [(), (NEW,)], ids=str)
+def test_primary_that_has_only_ipv6_on_purpose_is_up(standbys: tuple[str, ...]) -> None:
+    site = Site(EU)
+    site.do(pool(WWW, IPV6, *standbys, mode="active-standby"))
+    site.vote(WWW, IPV6, up=True)
+    assert site.health.state == "up"
+
+
 def test_fallback_behind_drains_is_a_note() -> None:
     site = Site(**WITH_FALLBACK)
     site.override("drain", ONE, TWO)
@@ -204,6 +228,33 @@ def test_wait_for_a_manual_failback_is_degraded() -> None:
     assert site.why(ONE) == "it is up again, but on hold"
 
 
+def test_pool_that_waits_for_a_manual_failback_is_degraded() -> None:
+    site = Site(EU)
+    site.do(unchecked(WWW, EU, NEW, failback=Failback("manual")))
+    site.fail(ONE, TWO)
+    site.vote(EU, ONE, up=True)
+    assert site.codes() == [("failback", "warning")]
+    assert site.health.state == "degraded"
+
+
+def test_fallback_is_named_beside_a_failure() -> None:
+    site = Site(fallback=(IpAddress(ONE),), when_down="fallback")
+    site.fail(ONE, TWO)
+    site.do(SetMaintenance(from_text(WWW), True))
+    assert site.health.text.endswith(f"that are down: {ONE}; the fallback {ONE} answers")
+
+
+def test_pool_that_is_down_and_waits_does_not_break_the_status_of_a_service_that_checks_it() -> None:
+    site = Site(EU)
+    site.do(pool(WWW, EU, SORRY))
+    site.vote(WWW, SORRY, up=True)
+    site.fail(ONE, TWO)
+    site.do(pool(EU, ONE, TWO, NEW, "192.0.2.4"))
+    site.vote(WWW, NEW, up=True)
+    assert site.codes() == []
+    assert site.health.awaited == ("192.0.2.4",)
+
+
 # --- verdicts that are overdue --------------------------------------------------------------------
 
 
@@ -212,6 +263,17 @@ def test_first_heartbeat_is_overdue_only_after_its_limit() -> None:
     site.do(pool(WWW, NEW, check=Check("push", 0, lease_s=600)))
     assert site.codes(after_s=590) == []
     assert site.codes(after_s=700) == [("undecided", "warning")]
+
+
+@pytest.mark.parametrize("fields", [{}, WITH_FALLBACK], ids=["empty", "fallback"])
+@pytest.mark.parametrize("check", [Check("tcp", 80), Check("push", 0, lease_s=10)], ids=["tcp", "push"])
+def test_drained_pool_has_no_overdue_verdict(fields: dict[str, Any], check: Check) -> None:
+    site = Site(EU, **fields)
+    site.do(pool(WWW, NEW, EU, check=check))
+    site.vote(WWW, NEW, up=True)
+    site.override("drain", ONE, TWO)
+    assert site.codes(after_s=700) == []
+    assert site.health.awaited == ()
 
 
 def test_unchecked_service_has_no_overdue_verdict() -> None:
@@ -275,7 +337,7 @@ def test_empty_answer_beside_a_replica_is_explained() -> None:
     site.override("drain", ONE)
     cause = "because last_good does not move to a server that may be a replica"
     assert site.health.text.endswith(f"no address is published, {cause}")
-    assert f"no records are published, {cause}" in site.explanation()
+    assert site.health.text in site.explanation()
 
 
 def test_dead_fallback_that_is_left_out_is_explained() -> None:

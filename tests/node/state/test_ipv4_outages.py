@@ -91,7 +91,7 @@ def test_service_is_down_for_ipv4(fields: dict[str, object], effect: str) -> Non
     assert problem.severity == "critical"
     assert problem.text == f"www.example.org is {DOWN_FOR_IPV4}; {effect}"
     assert outage_titles(cluster) == [DOWN_FOR_IPV4]
-    assert f"the service is {DOWN_FOR_IPV4}, and IPv6 is no substitute" in explanation(cluster, ONE)
+    assert f"is {DOWN_FOR_IPV4}; {effect}" in "\n".join(explanation(cluster, ONE))
 
 
 def test_explanation_says_why_a_priority_is_passed_over() -> None:

@@ -36,6 +36,7 @@ def check_last_resorts(world: World, oracle: Oracle, name: str) -> None:
         return
     conditions = oracle.conditions(name)
     given = oracle.published(name)
+    pool.has_met_replica = not given and (pool.has_met_replica or bool(oracle.find_replicas(name, conditions)))
     types = [[type_] for type_ in ADDRESS_TYPES] if pool.service.separate_families else [ADDRESS_TYPES]
     for part_types in types:
         part = {key: condition for key, condition in conditions.items() if type_of(key) in part_types}
@@ -106,6 +107,8 @@ def _find_replica(world: World, oracle: Oracle, name: str, part: dict[str, Condi
     if pool.service.when_down != "last_good" or Condition.HEALTHY in part.values():
         return ""
     if not oracle.find_replicas(name, part):
+        if pool.has_met_replica:  # it stays one while it restarts
+            return ""
         if not any(part[key] is Condition.DOWN and (is_address(key) or oracle.resolve(key)) for key in part):
             return ""
         world.reached["7: last_good without a replica"] += 1

@@ -387,7 +387,7 @@ def _warning_lines(state: State, publisher: Publisher) -> Iterator[Line]:
         return
     health = assess_service(stored)
     if health.is_remarkable:
-        yield Line(1, health.text)
+        yield Line(1, health.summary)
     yield from (Line(1, text) for text in describe_families(stored, stored.published))
 
 

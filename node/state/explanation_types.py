@@ -41,7 +41,7 @@ class ServiceHealth(msgspec.Struct, frozen=True):
 
     state: Condition
     severity: HealthSeverity
-    text: Annotated[str, Meta(description="one sentence for people")]
+    summary: Annotated[str, Meta(description="one sentence for people")]
     has_address: Annotated[bool, Meta(description="whether clients get any address")] = True
     fallback: Annotated[
         tuple[str, ...], Meta(description="the part of the answer that is a fallback, also that of a pool")

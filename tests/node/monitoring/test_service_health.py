@@ -130,14 +130,14 @@ def test_state_of_a_service(state: str) -> None:
     act(site)
     assert site.health.state == state
     assert site.health.severity == severity
-    assert site.health.text == f"{WWW} {statement}"
+    assert site.health.summary == f"{WWW} {statement}"
 
 
 def test_new_service_waits_for_its_first_verdict() -> None:
     site = Site(EU)
     site.do(pool(WWW, NEW))
     assert site.health.state == "checking"
-    assert site.health.text == f"{WWW} is not checked yet: it waits for a first verdict on {NEW}"
+    assert site.health.summary == f"{WWW} is not checked yet: it waits for a first verdict on {NEW}"
 
 
 @pytest.mark.parametrize("kind", ["drain", "down"])
@@ -178,7 +178,7 @@ def test_name_whose_ipv4_endpoints_are_drained_is_a_warning(name: str) -> None:
     assert site.codes() == []
     site.override("drain", TWO)
     assert site.codes() == [("no_address", "warning")]
-    assert site.health.text.startswith(f"{WWW} has no IPv4 address")
+    assert site.health.summary.startswith(f"{WWW} has no IPv4 address")
     assert in_dns(service_row(site.stored)).endswith("(no IPv4)")
 
 
@@ -217,7 +217,7 @@ def test_outage_names_the_fallback_and_the_wait() -> None:
     site.fail(ONE, TWO)
     site.do(pool(WWW, ONE, TWO, NEW, **WITH_FALLBACK))
     wait = f"it waits for a first verdict on {NEW}; the fallback {SORRY} answers"
-    assert site.health.text == f"{WWW} is still down: {wait}"
+    assert site.health.summary == f"{WWW} is still down: {wait}"
 
 
 def test_wait_for_a_manual_failback_is_degraded() -> None:
@@ -241,7 +241,7 @@ def test_fallback_is_named_beside_a_failure() -> None:
     site = Site(fallback=(IpAddress(ONE),), when_down="fallback")
     site.fail(ONE, TWO)
     site.do(SetMaintenance(from_text(WWW), True))
-    assert site.health.text.endswith(f"that are down: {ONE}; the fallback {ONE} answers")
+    assert site.health.summary.endswith(f"that are down: {ONE}; the fallback {ONE} answers")
 
 
 def test_pool_that_is_down_and_waits_does_not_break_the_status_of_a_service_that_checks_it() -> None:
@@ -336,8 +336,8 @@ def test_empty_answer_beside_a_replica_is_explained() -> None:
     site.fail(TWO, accepts_connections=True)
     site.override("drain", ONE)
     cause = "because last_good does not move to a server that may be a replica"
-    assert site.health.text.endswith(f"no address is published, {cause}")
-    assert site.health.text in site.explanation()
+    assert site.health.summary.endswith(f"no address is published, {cause}")
+    assert site.health.summary in site.explanation()
 
 
 def test_dead_fallback_that_is_left_out_is_explained() -> None:

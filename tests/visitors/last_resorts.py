@@ -36,12 +36,15 @@ def check_last_resorts(world: World, oracle: Oracle, name: str) -> None:
         return
     conditions = oracle.conditions(name)
     given = oracle.published(name)
-    pool.has_met_replica = not given and (pool.has_met_replica or bool(oracle.find_replicas(name, conditions)))
     types = [[type_] for type_ in ADDRESS_TYPES] if pool.service.separate_families else [ADDRESS_TYPES]
     for part_types in types:
         part = {key: condition for key, condition in conditions.items() if type_of(key) in part_types}
         answer = {key for key in given if type_of(key) in part_types}
         fallbacks = {key for key in pool.service.fallback_keys if type_of(key) in part_types}
+        if answer:
+            pool.types_beside_replica.difference_update(part_types)
+        elif oracle.find_replicas(name, part):
+            pool.types_beside_replica.update(part_types)
         promise = (
             _find_stranger(world, pool, part, answer)
             or _find_wrong_fallback(world, pool, part, answer, fallbacks)
@@ -107,7 +110,7 @@ def _find_replica(world: World, oracle: Oracle, name: str, part: dict[str, Condi
     if pool.service.when_down != "last_good" or Condition.HEALTHY in part.values():
         return ""
     if not oracle.find_replicas(name, part):
-        if pool.has_met_replica:  # it stays one while it restarts
+        if pool.types_beside_replica.intersection(map(type_of, part)):  # it stays one while it restarts
             return ""
         if not any(part[key] is Condition.DOWN and (is_address(key) or oracle.resolve(key)) for key in part):
             return ""

@@ -119,8 +119,8 @@ class Pool:
     """What it published at the last check."""
     given_hosts: set[str] = field(default_factory=set)
     """The endpoints of those addresses."""
-    has_met_replica: bool = False
-    """Whether ``last_good`` has been without an answer ever since a replica was in sight."""
+    types_beside_replica: set[str] = field(default_factory=set)
+    """The record types for which ``last_good`` has been without an answer ever since a replica was in sight."""
     was_down: bool = False
     """Whether the status said at the last check that it is down."""
     working: set[str] = field(default_factory=set)

@@ -97,6 +97,37 @@ def test_replica_that_restarts_does_not_get_the_empty_name() -> None:
     assert cluster.answer(WWW) == SECOND
 
 
+@pytest.mark.parametrize(("primary", "replica", "other"), [(FIRST, SECOND, IPV6), (IPV6, "2001:db8::2", FIRST)])
+def test_replica_that_restarts_does_not_get_an_empty_family(primary: str, replica: str, other: str) -> None:
+    cluster = FailureCluster()
+    cluster.create(pool(WWW, primary, replica, other, when_down="last_good", separate_families=True))
+    cluster.down(WWW, replica, accepts_connections=True)
+    cluster.down(WWW, primary)
+    cluster.drain(WWW, primary, allow_empty=True)
+    cluster.down(WWW, replica)
+    assert cluster.answer(WWW) == other
+
+
+def test_new_service_is_not_down_while_its_primary_awaits_the_first_verdict() -> None:
+    cluster = FailureCluster()
+    cluster.do(pool(WWW, FIRST, SECOND, THIRD, when_down="last_good", mode="active-standby"))
+    cluster.down(WWW, THIRD, accepts_connections=True)
+    cluster.down(WWW, FIRST, accepts_connections=True)
+    assert cluster.answer(WWW) == SECOND
+    assert cluster.alerts(WWW) == []
+
+
+def test_pool_without_evidence_waits_beside_a_replica() -> None:
+    cluster = FailureCluster()
+    cluster.create(pool(HOST, THIRD, **fallbacks(APOLOGY)))
+    cluster.create(pool(WWW, FIRST, SECOND, HOST, when_down="last_good", mode="active-standby"))
+    cluster.down(WWW, SECOND, accepts_connections=True)
+    cluster.drain(HOST, THIRD)
+    cluster.up(WWW, APOLOGY)
+    cluster.down(WWW, FIRST)
+    assert cluster.answer(WWW) == FIRST
+
+
 def test_stopped_replica_is_forgotten_when_the_name_has_an_address_again() -> None:
     cluster = with_stopped_replica()
     cluster.undrain(WWW, FIRST)

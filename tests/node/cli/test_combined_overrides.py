@@ -53,3 +53,23 @@ def test_off_says_what_it_ends(run_commands: RunCommands) -> None:
 def test_event_says_that_a_plan_was_cancelled(run_commands: RunCommands) -> None:
     *_, result = run_commands(f"{MAINTENANCE} on --start 24h", f"{MAINTENANCE} off", "events")
     assert "planned maintenance cancelled" in result.out
+
+
+def test_each_maintenance_has_its_own_line(run_commands: RunCommands) -> None:
+    *_, result = run_commands(*TWO_WINDOWS)
+    assert "\nwww.example.org: maintenance scheduled from" in result.out
+
+
+def test_off_without_a_maintenance_ends_nothing(run_commands: RunCommands) -> None:
+    (result,) = run_commands(f"{MAINTENANCE} off")
+    assert result.out == "www.example.org: no maintenance was running or planned\n"
+
+
+def test_undrain_during_a_force_announces_no_new_answer(run_commands: RunCommands) -> None:
+    *_, result = run_commands(*BOTH, f"endpoint undrain {PLACE}")
+    assert "undrained: out of DNS (forced down)\n" in result.out
+
+
+def test_failback_without_a_hold_does_not_call_the_endpoint_back(run_commands: RunCommands) -> None:
+    *_, result = run_commands(*BOTH, f"endpoint failback {PLACE}")
+    assert "was not on hold: out of DNS" in result.out

@@ -1,5 +1,7 @@
 """Commands, pages and metrics agree on how a service is."""
 
+import pytest
+
 from node.zone.name import from_text
 from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.pages import text
@@ -51,3 +53,14 @@ def test_service_show_names_the_wait_of_an_outage(run_commands: RunCommands, clu
     (shown,) = run_commands(f"service show {EU}")
     assert f"it publishes {TWO} unchecked, and waits for a first verdict" in shown.out
     assert ": active" not in shown.out
+
+
+@pytest.mark.parametrize(
+    ("option", "fails_open"),
+    [("--when-down auto", True), ("--when-down last_good", False), ("--fallback 192.0.2.99", False)],
+)
+def test_show_promises_fail_open_only_if_it_decides(
+    run_commands: RunCommands, option: str, fails_open: bool
+) -> None:
+    *_, shown = run_commands(f"service set {WWW} --fail-open 1 {option}", f"service show {WWW}")
+    assert ("fail-open if none is up" in shown.out) == fails_open

@@ -64,3 +64,14 @@ def test_show_promises_fail_open_only_if_it_decides(
 ) -> None:
     *_, shown = run_commands(f"service set {WWW} --fail-open 1 {option}", f"service show {WWW}")
     assert ("fail-open if none is up" in shown.out) == fails_open
+
+
+def test_list_counts_the_fallback_of_a_dead_pool_as_down(
+    run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    run_commands(f"service create {EU} {ONE} --check tcp://{{}}:80 --fallback 192.0.2.99")
+    run_commands(f"service create shop.example.org {EU} {TWO} --check none")
+    cluster.vote(ONE, False, fqdn=from_text(EU))
+    run_commands(f"endpoint drain {EU}/{ONE}")
+    (line,) = [line for line in run_commands("service list")[0].out.splitlines() if line.startswith("shop")]
+    assert "1 down" in line

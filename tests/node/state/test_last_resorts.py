@@ -189,3 +189,12 @@ def test_entry_that_ends_a_maintenance_must_not_remove_the_recovered_server() ->
     cluster.up(WWW, SECOND)
     batch = BatchCommand((SetMaintenance(from_text(WWW), False), pool(WWW, FIRST)))
     assert "without a healthy endpoint" in cluster.refusal(batch)
+
+
+@pytest.mark.parametrize("is_primary_up", [False, True])
+def test_refused_drain_of_a_primary_advises_a_promotion(is_primary_up: bool) -> None:
+    cluster = with_dead_primary()
+    if is_primary_up:
+        cluster.up(WWW, FIRST)
+    refused = cluster.try_(SetOverrides(endpoint_keys(WWW, FIRST), "drain")).result
+    assert refused.hint.startswith("promote or repair another server")

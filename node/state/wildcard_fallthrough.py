@@ -56,10 +56,11 @@ def can_be_empty(publisher: Publisher) -> bool:
     service = publisher.service
     unresolved = list(publisher.hosts) if service.answer == "addresses" else []
     all_down = [
-        EndpointFacts(endpoint.key, verdict="down", is_unresolved=endpoint.key in unresolved)
+        EndpointFacts(endpoint.key, verdict="down", is_unresolved=endpoint.key in unresolved, is_listening=True)
         for endpoint in service.endpoints
     ]
-    return not select(service, all_down, publisher.published).published
+    # At worst, ``last_good`` is on a host name that loses its addresses, and all other servers are replicas.
+    return not select(service, all_down, unresolved or publisher.published).published
 
 
 def is_served_elsewhere(state: State, zone: Name, wildcard: Name, has_secondaries: HasSecondaries) -> bool:

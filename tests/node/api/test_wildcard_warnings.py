@@ -72,6 +72,13 @@ def test_no_warning_where_the_wildcard_cannot_answer(api: Api) -> None:
     assert checked(api) == []
 
 
+@pytest.mark.parametrize(("standby", "is_warned"), [("db.example.net", True), ("192.0.2.2", False)])
+def test_last_good_can_be_empty_only_with_a_host_name(api: Api, standby: str, is_warned: bool) -> None:
+    put_record(api, "*")
+    endpoints = ["192.0.2.1", standby]
+    assert put_service(api, "db", when_down="last_good", endpoints=endpoints) == is_warned
+
+
 def test_drain_and_alias(api: Api) -> None:
     put_record(api, "*", "CNAME", "elsewhere.test.")
     assert put_record(api, "shop", "ALIAS", "www.example.org.")

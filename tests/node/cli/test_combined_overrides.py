@@ -1,5 +1,7 @@
 """``qdns`` shows a drain beside a force, and a planned maintenance beside a running one."""
 
+import json
+
 import pytest
 
 from tests.support.cli.results import RunCommands
@@ -24,6 +26,19 @@ TWO_WINDOWS = (f"{MAINTENANCE} on --start 24h --reason move", f"{MAINTENANCE} on
 def test_drain_and_force_are_shown(run_commands: RunCommands, line: str, shown: str) -> None:
     *_, result = run_commands(*BOTH, line)
     assert shown in result.out
+
+
+def test_undo_of_a_second_failover_returns_to_the_first(run_commands: RunCommands) -> None:
+    failover = "service failover db.example.org --to"
+    *_, second = run_commands(
+        "service create db.example.org 192.0.2.1 192.0.2.2 192.0.2.3 --check none",
+        f"{failover} 192.0.2.2",
+        f"{failover} 192.0.2.3",
+    )
+    undo = second.out.splitlines()[-1].removeprefix("undo: qdns ")
+    *_, shown = run_commands(f"{undo} --yes", "service show db.example.org -o json")
+    endpoints = json.loads(shown.out)["endpoints"]
+    assert [row["address"] for row in endpoints if row["published"]] == ["192.0.2.2"]
 
 
 def test_lasting_force_does_not_show_the_end_of_the_drain(run_commands: RunCommands) -> None:

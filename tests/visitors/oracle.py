@@ -418,7 +418,7 @@ class Oracle:
             # A fallback that could answer displaces no new address that is in DNS already.
             has_fallback = not given.isdisjoint(fallbacks) or (fallbacks and given.isdisjoint(new))
             healthy = [key for key in part if conditions[key] is Condition.HEALTHY]
-            if has_fallback or healthy:
+            if has_fallback or healthy or self._find_kept(name, conditions):
                 for key in new:
                     if conditions[key] in (Condition.UNDECIDED, Condition.DOWN):
                         conditions[key] = Condition.NEW
@@ -445,12 +445,17 @@ class Oracle:
         One on hold displaces none. So beside one that may be on hold, both answers are right.
         """
         pool = self._world.pools[name]
-        given = self.published(name)
-        is_used = not given.isdisjoint(unproven)
+        is_used = not self.published(name).isdisjoint(unproven)
         steady = [key for key in healthy if not (is_used and self.may_be_held(name, key))]
-        if not pool.is_checked:  # the addresses that a deleted name has kept count as up
-            steady += given.difference(members, pool.service.fallback_keys)
+        steady += self._find_kept(name, members)
         return self._find_needless(pool, unproven, dict.fromkeys(steady, Condition.HEALTHY)) if steady else []
+
+    def _find_kept(self, name: str, members: Collection[str]) -> set[str]:
+        """Return the addresses that a deleted name has kept, if the service has no check. They count as up."""
+        pool = self._world.pools[name]
+        return (
+            set() if pool.is_checked else self.published(name).difference(members, pool.service.fallback_keys)
+        )
 
     def may_be_held(self, name: str, key: str) -> bool:
         pool = self._world.pools[name]

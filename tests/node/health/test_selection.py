@@ -185,7 +185,7 @@ CASES: dict[str, tuple[dict[str, Any], list[EndpointFacts], list[str]]] = {
     "14 wrong check": ({}, [foreign(A), foreign(B), down(C)], [A, B]),
     "14 forced up": ({}, [up(A), foreign(B, override="up")], [A, B]),
     "15 newcomer": (LAST_GOOD, [down(A), replica(B), new(C)], [A]),
-    "15 pool without evidence": (LAST_GOOD, [down(A), replica(B), EndpointFacts(C, is_awaited_pool=True)], [A]),
+    "15 pool without a verdict": (LAST_GOOD, [down(A), replica(B), EndpointFacts(C, is_from_pool=True)], [A]),
     "15 newcomer without a replica": (LAST_GOOD, [down(A), down(B), new(C)], [C]),
     "15 newcomer that cannot be checked": (
         LAST_GOOD,

@@ -128,6 +128,21 @@ def test_pool_without_evidence_waits_beside_a_replica() -> None:
     assert cluster.answer(WWW) == FIRST
 
 
+def test_server_that_only_its_pool_has_checked_waits_beside_a_replica() -> None:
+    added = "192.0.2.4"
+    cluster = FailureCluster()
+    cluster.create(pool(HOST, THIRD))
+    cluster.create(pool(WWW, FIRST, SECOND, HOST, when_down="last_good", mode="active-standby"))
+    cluster.down(WWW, SECOND, accepts_connections=True)
+    cluster.down(WWW, THIRD, accepts_connections=True)
+    cluster.down(WWW, FIRST)
+    cluster.do(pool(HOST, THIRD, added))
+    cluster.up(HOST, added)
+    assert cluster.answer(WWW) == FIRST
+    cluster.up(WWW, added)
+    assert cluster.answer(WWW) == added
+
+
 def test_stopped_replica_is_forgotten_when_the_name_has_an_address_again() -> None:
     cluster = with_stopped_replica()
     cluster.undrain(WWW, FIRST)

@@ -127,7 +127,7 @@ def has_host_failed(
     service: Service, host: EndpointState, addresses: Iterable[EndpointState], format_: int
 ) -> bool:
     """Rule 3: return whether a host name is in a real outage, or still waits for the failback after one."""
-    if _is_in_real_outage(host) or (host.has_failed and host.verdict != "up" and format_ >= 5):
+    if _is_in_real_outage(host) or (host.has_failed and format_ >= 5):
         return True
     # With a manual failback, such a wait follows each hold for flapping.
     is_manual = service.failback.kind == "manual"
@@ -140,11 +140,15 @@ def remember_failure(
     before: EndpointState,
     after: EndpointState,
     checked: Sequence[EndpointState],
+    *,
+    is_serving: bool,
 ) -> EndpointState:
     """Rule 3: return the row of a host name with ``has_failed``, given the rows of its ``checked`` addresses."""
     if after.verdict == "up":
-        is_held = any(state.hold for state in checked) and name not in service_state.published
-        return msgspec.structs.replace(after, has_failed=before.has_failed and is_held)
+        # An address that is also another endpoint, such as the standby, shows no recovery of this one.
+        has_recovered = any(state.verdict == "up" and state.host == name for state in checked)
+        is_waiting = any(state.hold for state in checked) or not has_recovered
+        return msgspec.structs.replace(after, has_failed=before.has_failed and is_waiting and not is_serving)
 
     has_failed = before.has_failed or any(state.has_failed for state in checked)
     if not has_failed and _is_in_real_outage(after):

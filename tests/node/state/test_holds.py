@@ -76,6 +76,29 @@ def test_second_server_of_a_pool_waits_with_the_first() -> None:
     assert cluster.answer(WWW) == f"{FIRST} {SECOND}"
 
 
+@pytest.mark.parametrize("voting_order", [(WWW, EU), (EU, WWW)])
+def test_failed_pool_waits_although_it_gets_the_address_of_the_standby(voting_order: tuple[str, str]) -> None:
+    cluster = FailureCluster()
+    cluster.create(pool(EU, FIRST))
+    cluster.create(pool(WWW, EU, STANDBY, **MANUAL))
+    cluster.down(EU, FIRST)
+    cluster.do(pool(EU, SECOND, STANDBY))
+    for name in voting_order:
+        cluster.up(name, SECOND, STANDBY)
+    assert cluster.answer(WWW) == STANDBY
+    cluster.fail_back(WWW, EU)
+    assert cluster.answer(WWW) == SECOND
+
+
+def test_failed_host_name_waits_after_it_had_only_the_address_of_the_standby() -> None:
+    cluster = with_host_name()
+    cluster.down(WWW, FIRST)
+    cluster.do(record(HOST, "A", STANDBY))
+    cluster.do(record(HOST, "A", SECOND))
+    cluster.up(WWW, SECOND)
+    assert cluster.answer(WWW) == STANDBY
+
+
 def test_host_name_follows_an_address_that_is_an_endpoint_further_down_at_once() -> None:
     cluster = FailureCluster()
     cluster.do(record(HOST, "A", FIRST))

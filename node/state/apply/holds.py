@@ -24,7 +24,7 @@ from node.health.flap_damping import Hold
 from node.health.service import Service
 from node.state.apply.health_events import endpoint_event, report_hold
 from node.state.draft import Draft
-from node.state.endpoints import drained_keys, effective_overrides, iter_endpoints
+from node.state.endpoints import drained_keys, effective_overrides, is_checked_by_address, iter_endpoints
 from node.state.state import EndpointState, ServiceState
 from node.zone.budget import charge_for_loop
 
@@ -107,10 +107,27 @@ def without_holds(
 ) -> ServiceState:
     """Return the service without the holds of these endpoints. After an operator's failback, no other hold follows."""
     rows = dict(service_state.endpoints)
+    if service_state.format >= 5:
+        returning = {address for address in addresses if is_failback or rows[address].is_waiting}
+        for name in _find_sharing_names(service_state, returning):
+            rows[name] = msgspec.structs.replace(rows[name], has_failed=False)
     for address in addresses:
         has_failed = rows[address].has_failed and not is_failback
         rows[address] = msgspec.structs.replace(rows[address], hold=None, changes=(), has_failed=has_failed)
     return msgspec.structs.replace(service_state, endpoints=tuple(rows.items()))
+
+
+def _find_sharing_names(service_state: ServiceState, addresses: set[str]) -> list[str]:
+    """Rule 3: return the host names without an address of their own that share one of these, and its failback."""
+    rows = dict(service_state.endpoints)
+    owners = {state.host for state in rows.values() if state.presence != "gone"}
+    return [
+        endpoint.key
+        for endpoint in service_state.service.endpoints
+        if endpoint.key in service_state.hosts and endpoint.key not in owners
+        if rows[endpoint.key].verdict == "up" and is_checked_by_address(service_state.service, endpoint)
+        if not addresses.isdisjoint(service_state.hosts[endpoint.key].addresses)
+    ]
 
 
 def counts_for_holds(before: EndpointState, after: EndpointState) -> bool:

@@ -99,6 +99,35 @@ def test_failed_host_name_waits_after_it_had_only_the_address_of_the_standby() -
     assert cluster.answer(WWW) == STANDBY
 
 
+@pytest.mark.parametrize("is_timed", [False, True])
+def test_failback_of_a_shared_address_ends_the_memory_of_a_host_name(is_timed: bool) -> None:
+    failback = Failback("after", 60_000) if is_timed else Failback("manual")
+    cluster = FailureCluster()
+    cluster.do(record(HOST, "A", FIRST))
+    cluster.create(pool(WWW, HOST, FIRST, STANDBY, mode="active-standby", failback=failback))
+    cluster.down(WWW, FIRST)
+    cluster.up(WWW, FIRST)
+    if is_timed:
+        cluster.wait(1)
+        cluster.wait(60)
+    else:
+        cluster.fail_back(WWW, HOST, FIRST)
+    cluster.do(record(HOST, "A", SECOND))
+    cluster.up(WWW, SECOND)
+    assert cluster.answer(WWW) == SECOND
+
+
+def test_failed_host_name_waits_although_the_standby_that_it_shares_restarts() -> None:
+    cluster = with_host_name()
+    cluster.down(WWW, FIRST)
+    cluster.do(record(HOST, "A", STANDBY))
+    cluster.down(WWW, STANDBY)
+    cluster.up(WWW, STANDBY)
+    cluster.do(record(HOST, "A", SECOND))
+    cluster.up(WWW, SECOND)
+    assert cluster.answer(WWW) == STANDBY
+
+
 def test_host_name_follows_an_address_that_is_an_endpoint_further_down_at_once() -> None:
     cluster = FailureCluster()
     cluster.do(record(HOST, "A", FIRST))

@@ -193,6 +193,10 @@ class ServiceSummary(Struct):
         return [row for row in rows if row.address not in with_addresses]
 
     @property
+    def is_in_maintenance(self) -> bool:
+        return self.maintenance is not None and self.maintenance.active
+
+    @property
     def failed_endpoints(self) -> list[EndpointRow]:
         """The rows of ``health.failed``."""
         return [row for row in self.endpoints if row.address in self.health.failed]

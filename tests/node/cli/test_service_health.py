@@ -30,6 +30,13 @@ def test_all_views_show_a_name_without_an_address(run_commands: RunCommands, clu
     assert f'qdns_service_down{{service="{WWW}"}} 0' in api.get("/metrics").text
 
 
+def test_missing_address_in_maintenance_raises_no_alert(
+    run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    run_commands(f"service maintenance {WWW} on", f"endpoint drain {WWW}/* --allow-empty")
+    assert f'qdns_service_no_address{{service="{WWW}"}} 0' in Api(cluster).get("/metrics").text
+
+
 def test_metric_says_that_a_service_is_down_beside_a_drained_endpoint(
     run_commands: RunCommands, cluster: FakeCluster
 ) -> None:

@@ -24,7 +24,13 @@ from node.health.flap_damping import Hold
 from node.health.service import Service
 from node.state.apply.health_events import endpoint_event, report_hold
 from node.state.draft import Draft
-from node.state.endpoints import drained_keys, effective_overrides, is_checked_by_address, iter_endpoints
+from node.state.endpoints import (
+    drained_keys,
+    effective_overrides,
+    is_checked_by_address,
+    iter_endpoints,
+    serving_keys,
+)
 from node.state.state import EndpointState, ServiceState
 from node.zone.budget import charge_for_loop
 
@@ -87,13 +93,14 @@ def report_new_hold(
 
 def end_needless_holds(draft: Draft, service_state: ServiceState) -> ServiceState:
     """Rule 5: end the failback holds of endpoints that are published because nothing better is left."""
+    serving = serving_keys(service_state)
     published_anyway = [
         address
         for address, state in service_state.endpoints
         if state.hold is not None
         and state.hold.kind == "failback"
         and state.verdict == "up"
-        and address in service_state.published
+        and address in serving
     ]
     if not published_anyway or service_state.is_blind:  # the better endpoint may never have failed
         return service_state

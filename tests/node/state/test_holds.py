@@ -8,7 +8,7 @@ from node.health.flap_damping import Failback
 from node.state.model.command import CastVotes, HealthVote
 from node.zone.name import from_text
 from tests.support.state.failures import FailureCluster
-from tests.support.state.hosts import NODES, pool, record
+from tests.support.state.hosts import NODES, pool, record, unchecked
 
 EU = "eu.example.org"
 HOST = "host.example.org"
@@ -88,6 +88,21 @@ def test_failed_pool_waits_although_it_gets_the_address_of_the_standby(voting_or
     assert cluster.answer(WWW) == STANDBY
     cluster.fail_back(WWW, EU)
     assert cluster.answer(WWW) == SECOND
+
+
+@pytest.mark.parametrize("make_outer", [pool, unchecked])
+def test_failed_pool_waits_although_it_gets_an_address_of_a_standby_name(make_outer: Any) -> None:
+    cluster = FailureCluster()
+    cluster.do(record(HOST, "A", STANDBY))
+    cluster.create(pool(EU, FIRST))
+    cluster.create(make_outer(WWW, EU, HOST, **MANUAL))
+    cluster.down(EU, FIRST)
+    cluster.do(pool(EU, SECOND, STANDBY))
+    cluster.up(EU, SECOND, STANDBY)
+    cluster.up(WWW, SECOND)
+    assert cluster.answer(WWW) == STANDBY
+    cluster.fail_back(WWW, EU)
+    assert cluster.answer(WWW) == f"{SECOND} {STANDBY}"
 
 
 def test_failed_host_name_waits_after_it_had_only_the_address_of_the_standby() -> None:

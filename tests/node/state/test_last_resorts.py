@@ -143,6 +143,21 @@ def test_server_that_only_its_pool_has_checked_waits_beside_a_replica() -> None:
     assert cluster.answer(WWW) == added
 
 
+def test_address_in_dns_stays_beside_a_replica_if_it_moves_to_another_name() -> None:
+    other_host = "other.example.org"
+    moved = "192.0.2.4"
+    cluster = FailureCluster()
+    cluster.do(record(HOST, "A", FIRST))
+    cluster.do(record(other_host, "A", THIRD))
+    cluster.create(pool(WWW, other_host, HOST, SECOND, when_down="last_good"))
+    cluster.down(WWW, FIRST, SECOND, THIRD)
+    cluster.do(record(HOST, "A", moved))
+    assert cluster.answer(WWW) == moved
+    cluster.down(WWW, SECOND, accepts_connections=True)
+    cluster.do(record(other_host, "A", moved))
+    assert cluster.answer(WWW) == moved
+
+
 def test_stopped_replica_is_forgotten_when_the_name_has_an_address_again() -> None:
     cluster = with_stopped_replica()
     cluster.undrain(WWW, FIRST)
@@ -183,6 +198,13 @@ def test_host_name_keeps_ipv4_if_its_address_is_also_a_standby() -> None:
     cluster.do(record(HOST, "A", FIRST))
     cluster.do(record(HOST, "AAAA", IPV6))
     cluster.create(pool(WWW, HOST, FIRST, mode="active-standby"))
+    assert FIRST in cluster.answer(WWW).split()
+
+
+def test_name_keeps_ipv4_if_a_host_name_has_nothing_but_the_address_of_the_standby() -> None:
+    cluster = FailureCluster()
+    cluster.do(record(HOST, "A", FIRST))
+    cluster.create(pool(WWW, HOST, IPV6, FIRST, mode="active-standby"))
     assert FIRST in cluster.answer(WWW).split()
 
 

@@ -272,3 +272,13 @@ def test_outage_lasts_while_an_undrained_endpoint_has_only_its_old_verdict() -> 
     assert cluster.alerts(WWW) == ["service.down"]
     cluster.up(WWW, IPV6)
     assert cluster.alerts(WWW) == ["service.up"]
+
+
+def test_pool_that_has_not_failed_does_not_give_way_to_the_other_family() -> None:
+    cluster = FailureCluster()
+    cluster.create(pool(EU, FIRST))
+    cluster.create(pool(WWW, EU, STANDBY, IPV6, separate_families=True, **WITH_OUTER_APOLOGY))
+    cluster.drain(EU, FIRST, allow_empty=True)
+    cluster.down(WWW, STANDBY)
+    cluster.undrain(EU, FIRST)
+    assert cluster.answer(WWW) == f"{FIRST} {IPV6}"

@@ -32,9 +32,9 @@ def check_outage(world: World, oracle: Oracle, name: str) -> None:
 def check_last_resorts(world: World, oracle: Oracle, name: str) -> None:
     """Raise ``BrokenPromise`` if a service gives a wrong server, or nothing although it has a better choice."""
     pool = world.pools[name]
-    if pool.maintenance_until_ms:
-        return
     conditions = oracle.conditions(name)
+    if pool.maintenance_until_ms or oracle.find_kept(name, conditions):
+        return
     given = oracle.published(name)
     types = [[type_] for type_ in ADDRESS_TYPES] if pool.service.separate_families else [ADDRESS_TYPES]
     for part_types in types:
@@ -89,7 +89,7 @@ def _find_wrong_fallback(
         if part[key] is Condition.DRAINED and (key, "drain") in pool.overrides
         if pool.targets[key].is_up is False and not pool.targets[key].failure.accepts_connections
     }
-    others = fallbacks - switched_off
+    others = set(pool.service.fallback_keys) - switched_off
     if others:
         left_out = {key for key in switched_off if type_of(key) in map(type_of, others)}
     else:

@@ -279,7 +279,7 @@ class Oracle:
     def _find_awaited(self, name: str, members: Mapping[str, list[str]]) -> dict[str, bool]:
         """Return the members that only pools without evidence give, each with whether those pools have failed.
 
-        The service's own verdict on an address comes first, but no check makes a fallback count as up.
+        The service's own verdict on an address comes first, but no check makes a pool with a fallback count as up.
         """
         pool = self._world.pools[name]
         awaited = {}
@@ -294,12 +294,8 @@ class Oracle:
             standings = {self.standing(name, host) for host in usable}
             has_failed = Standing.UNPROVEN not in standings
             is_up = pool.targets[key].is_up if key in pool.targets else None
-            if is_up:
-                has_verdict = is_address(key) and not all(
-                    key in self._inherited_fallbacks(host) for host in usable
-                )
-            else:
-                has_verdict = is_up is False and (is_address(key) or not has_failed)
+            is_judged = is_address(key) and not all(map(self._inherited_fallbacks, usable))
+            has_verdict = is_judged if is_up else is_up is False and (is_judged or not has_failed)
             is_forced = any(map(pool.is_forced_up, (key, *usable)))
             if Standing.TRUSTED not in standings and not has_verdict and not is_forced:
                 awaited[key] = has_failed
@@ -418,7 +414,7 @@ class Oracle:
             # A fallback that could answer displaces no new address that is in DNS already.
             has_fallback = not given.isdisjoint(fallbacks) or (fallbacks and given.isdisjoint(new))
             healthy = [key for key in part if conditions[key] is Condition.HEALTHY]
-            if has_fallback or healthy or self._find_kept(name, conditions):
+            if has_fallback or healthy or self.find_kept(name, conditions):
                 for key in new:
                     if conditions[key] in (Condition.UNDECIDED, Condition.DOWN):
                         conditions[key] = Condition.NEW
@@ -447,10 +443,10 @@ class Oracle:
         pool = self._world.pools[name]
         is_used = not self.published(name).isdisjoint(unproven)
         steady = [key for key in healthy if not (is_used and self.may_be_held(name, key))]
-        steady += self._find_kept(name, members)
+        steady += self.find_kept(name, members)
         return self._find_needless(pool, unproven, dict.fromkeys(steady, Condition.HEALTHY)) if steady else []
 
-    def _find_kept(self, name: str, members: Collection[str]) -> set[str]:
+    def find_kept(self, name: str, members: Collection[str]) -> set[str]:
         """Return the addresses that a deleted name has kept, if the service has no check. They count as up."""
         pool = self._world.pools[name]
         return (
@@ -469,7 +465,7 @@ class Oracle:
         return [
             key
             for key, target in pool.targets.items()
-            if conditions.get(key) in (Condition.DOWN, Condition.NEW) and key not in pool.given
+            if conditions.get(key) in (Condition.DOWN, Condition.NEW) and self.is_newcomer(name, key)
             if target.is_up is False and target.failure.accepts_connections
         ]
 
@@ -534,8 +530,10 @@ class Oracle:
         failed = [
             key for key in pool.keys if not is_address(key) and self.standing(name, key) is Standing.FAILED
         ]
-        lent = {address for host in failed for address in self._inherited_fallbacks(host)}
-        is_name_awaited = is_name_awaited or (bool(given) and lent.issuperset(given))
+        lent = {
+            key for host in failed for address in self._inherited_fallbacks(host) for key in (host, address)
+        }
+        is_name_awaited = is_name_awaited or (not lent.isdisjoint(given) and lent.issuperset(_good(given)))
         return Served(
             pool.keys,
             given,
@@ -661,7 +659,9 @@ class Oracle:
         ipv4 = _of_type("A", peers)
         if not _good(ipv4):
             self._world.reached["8: dead IPv4 beside IPv6"] += 1
-            return keeps_dead_addresses(pool)
+            # In place of a fallback that is switched off, the last address stays.
+            has_drained_fallback = Condition.DRAINED in map(conditions.get, pool.service.fallback_keys)
+            return keeps_dead_addresses(pool) or (has_drained_fallback and address in pool.given)
         if is_failing_open:
             return True
         # With a good IPv4 address, that happens only if weights or ``max_answers`` can prefer IPv6 to it.
@@ -845,8 +845,11 @@ def check_not_worse(name: str, pool: Pool, before: Served, after: Served) -> Non
         if Condition.HEALTHY not in new.values() and not any(new[key] in GOOD for key in trusted):
             raise BrokenPromise("write takes the last healthy endpoint", detail)
         added_down = [key for key, condition in new.items() if condition is Condition.DOWN and key not in old]
-        if any(old[key] is Condition.DOWN and key in before.trusted for key in old.keys() - new.keys()):
-            added_down = [key for key in added_down if key not in after.trusted]  # one dead pool for another
+        # A dead pool may make room for another one, or for as many dead addresses as it had.
+        if left := [
+            key for key in old.keys() - new.keys() if old[key] is Condition.DOWN and key in before.trusted
+        ]:
+            added_down = [key for key in added_down if key not in after.trusted][len(left) :]
         # A records that are all dead may change, too.
         if (added_down and _good(_of_type("A", old))) or "AAAA" in map(type_of, added_down):
             raise BrokenPromise("write publishes what is down", detail)

@@ -66,7 +66,7 @@ def update_hold(draft: Draft, service_state: ServiceState, address: str, state: 
         hold = Hold("flapping", draft.index, at_ms)
     elif state.verdict == "down":
         hold = None
-    elif service_state.service.failback.kind != "auto" and address not in service_state.published:
+    elif service_state.service.failback.kind != "auto" and address not in serving_keys(service_state):
         # Failback delays only a return. An address that is still published, as in fail-open, has nothing to wait for.
         hold = Hold("failback", draft.index, at_ms)
     # A recovery shows a failure, too. ``await_failback`` clears the mark once the endpoint is up and steady.
@@ -77,7 +77,7 @@ def await_failback(draft: Draft, service_state: ServiceState, key: str, state: E
     """Rule 2: let an endpoint that has failed, and is up and steady again, wait for its failback."""
     hold = state.hold
     kinds = ("manual", "after") if draft.state.format >= 5 else ("manual",)
-    if hold is None and service_state.service.failback.kind in kinds and key not in service_state.published:
+    if hold is None and service_state.service.failback.kind in kinds and key not in serving_keys(service_state):
         hold = Hold("failback", draft.index, draft.entry.at_ms)
         report_hold(draft, service_state.service, key, hold)
     return msgspec.structs.replace(state, has_failed=False, hold=hold)

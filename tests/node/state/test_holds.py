@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from node.health.check import Check
 from node.health.flap_damping import Failback
 from node.state.model.command import CastVotes, HealthVote
 from node.zone.name import from_text
@@ -12,6 +13,7 @@ from tests.support.state.hosts import NODES, pool, record, unchecked
 
 EU = "eu.example.org"
 HOST = "host.example.org"
+OTHER_HOST = "other.example.org"
 WWW = "www.example.org"
 FIRST = "192.0.2.1"
 SECOND = "192.0.2.2"
@@ -141,6 +143,42 @@ def test_failed_host_name_waits_although_the_standby_that_it_shares_restarts() -
     cluster.do(record(HOST, "A", SECOND))
     cluster.up(WWW, SECOND)
     assert cluster.answer(WWW) == STANDBY
+
+
+def test_failback_returns_to_a_host_name_whose_address_a_later_name_shares() -> None:
+    cluster = FailureCluster()
+    cluster.do(record(HOST, "A", FIRST))
+    cluster.do(record(OTHER_HOST, "A", FIRST))
+    cluster.create(pool(WWW, HOST, STANDBY, OTHER_HOST, **MANUAL))
+    cluster.down(WWW, FIRST)
+    cluster.up(WWW, FIRST)
+    cluster.fail_back(WWW, HOST)
+    assert cluster.answer(WWW) == FIRST
+
+
+def test_failback_releases_a_host_name_that_moved_to_an_idle_standby() -> None:
+    cluster = FailureCluster()
+    cluster.do(record(HOST, "A", FIRST))
+    cluster.do(record(OTHER_HOST, "A", SECOND))
+    cluster.create(pool(WWW, HOST, STANDBY, OTHER_HOST, **MANUAL))
+    cluster.down(WWW, FIRST)
+    cluster.do(record(HOST, "A", SECOND))
+    assert cluster.answer(WWW) == STANDBY
+    cluster.fail_back(WWW, HOST)
+    assert cluster.answer(WWW) == SECOND
+
+
+def test_host_name_with_heartbeats_waits_although_it_shares_an_address_in_dns() -> None:
+    cluster = FailureCluster()
+    cluster.do(record(HOST, "A", FIRST))
+    cluster.do(record(OTHER_HOST, "A", SECOND, STANDBY))
+    cluster.create(pool(WWW, HOST, OTHER_HOST, check=Check("push", 0), **MANUAL))
+    cluster.down(WWW, HOST)
+    cluster.do(record(HOST, "A", FIRST, STANDBY))
+    cluster.up(WWW, HOST)
+    assert FIRST not in cluster.answer(WWW).split()
+    cluster.fail_back(WWW, HOST)
+    assert cluster.answer(WWW) == f"{FIRST} {STANDBY}"
 
 
 def test_host_name_follows_an_address_that_is_an_endpoint_further_down_at_once() -> None:

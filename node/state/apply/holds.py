@@ -66,7 +66,7 @@ def update_hold(draft: Draft, service_state: ServiceState, address: str, state: 
         hold = Hold("flapping", draft.index, at_ms)
     elif state.verdict == "down":
         hold = None
-    elif service_state.service.failback.kind != "auto" and address not in serving_keys(service_state):
+    elif service_state.service.failback.kind != "auto" and not _is_serving(service_state, address):
         # Failback delays only a return. An address that is still published, as in fail-open, has nothing to wait for.
         hold = Hold("failback", draft.index, at_ms)
     # A recovery shows a failure, too. ``await_failback`` clears the mark once the endpoint is up and steady.
@@ -77,10 +77,16 @@ def await_failback(draft: Draft, service_state: ServiceState, key: str, state: E
     """Rule 2: let an endpoint that has failed, and is up and steady again, wait for its failback."""
     hold = state.hold
     kinds = ("manual", "after") if draft.state.format >= 5 else ("manual",)
-    if hold is None and service_state.service.failback.kind in kinds and key not in serving_keys(service_state):
+    if hold is None and service_state.service.failback.kind in kinds and not _is_serving(service_state, key):
         hold = Hold("failback", draft.index, draft.entry.at_ms)
         report_hold(draft, service_state.service, key, hold)
     return msgspec.structs.replace(state, has_failed=False, hold=hold)
+
+
+def _is_serving(service_state: ServiceState, key: str) -> bool:
+    """Only a published host name needs a look at all rows."""
+    is_published = key in service_state.published
+    return is_published and (key not in service_state.hosts or key in serving_keys(service_state))
 
 
 def report_new_hold(

@@ -847,7 +847,9 @@ def check_not_worse(name: str, pool: Pool, before: Served, after: Served) -> Non
         added_down = [key for key, condition in new.items() if condition is Condition.DOWN and key not in old]
         # A dead pool may make room for another one, or for as many dead addresses as it had.
         if left := [
-            key for key in old.keys() - new.keys() if old[key] is Condition.DOWN and key in before.trusted
+            key
+            for key in old.keys() - new.keys()
+            if key in before.trusted and (old[key] is Condition.DOWN or pool.is_forced_up(key))
         ]:
             added_down = [key for key in added_down if key not in after.trusted][len(left) :]
         # A records that are all dead may change, too.

@@ -169,6 +169,9 @@ class Model:
         if service.answer == "cname":
             usable = [key for key in endpoints if not self.is_empty(key)]
         chosen = [key for key in usable if endpoints[key][1]] or usable
+        # A pool without evidence gives way. The model takes the State's word for that, as it depends on the past.
+        awaited = {key for key, host in stored.hosts.items() if host.awaits_verdict}
+        chosen = [key for key in chosen if key not in awaited] or chosen
         if service.mode == "active-standby" or service.answer == "cname":
             # A pool whose IPv4 endpoint is not published yet gives way. The model takes the State's word for that.
             if chosen and chosen[0] in stored.hosts and stored.hosts[chosen[0]].lacks_ipv4:
@@ -179,7 +182,9 @@ class Model:
         published = {address for key in chosen for address in endpoints[key][0]}
         # An address that is entered as a standby stays one, even if the active host name has it too.
         standbys = endpoints.keys() - chosen
-        published = (published - standbys) or published
+        own = published - standbys
+        # If that takes its only IPv4 address, the standby takes over.
+        published = own if any("." in address for address in own) else (published & standbys) or own
         return chosen, published, any(is_up for _, is_up in endpoints.values())
 
 

@@ -87,7 +87,8 @@ def _without_evidence(before: HostState, host: HostState, pool: ServiceState, *,
     has_dead_pool = any(inner.is_down and inner.awaits_verdict for inner in published_hosts(pool).values())
     is_down = before.is_down or has_dead_pool
 
-    was_trusted = (is_created or bool(before.addresses)) and not before.awaits_verdict
+    had_addresses = bool(before.addresses) and not before.unresolved_ms  # those of a deleted pool are only kept
+    was_trusted = (is_created or had_addresses) and not before.awaits_verdict
     awaits_verdict = is_down or is_fallback or not was_trusted
     return replace(host, is_down=is_down, awaits_verdict=awaits_verdict, is_fallback=is_fallback)
 

@@ -282,3 +282,12 @@ def test_pool_that_has_not_failed_does_not_give_way_to_the_other_family() -> Non
     cluster.down(WWW, STANDBY)
     cluster.undrain(EU, FIRST)
     assert cluster.answer(WWW) == f"{FIRST} {IPV6}"
+
+
+def test_pool_that_is_created_again_is_not_trusted_for_a_kept_address() -> None:
+    cluster = FailureCluster()
+    cluster.create(pool(EU, FIRST, IPV6))
+    cluster.create(unchecked(WWW, EU, STANDBY, mode="active-standby", separate_families=True))
+    cluster.do(DeleteService(from_text(EU)))
+    cluster.do(pool(EU, FIRST, IPV6))
+    assert cluster.answer(WWW) == f"{STANDBY} {IPV6}"

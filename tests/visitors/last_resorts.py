@@ -109,7 +109,8 @@ def _find_replica(world: World, oracle: Oracle, name: str, part: dict[str, Condi
     pool = world.pools[name]
     if pool.service.when_down != "last_good" or Condition.HEALTHY in part.values():
         return ""
-    if not oracle.find_replicas(name, part):
+    # Another address of the host name in DNS is the same server.
+    if not any(oracle.is_newcomer(name, key) for key in oracle.find_replicas(name, part)):
         if pool.types_beside_replica.intersection(map(type_of, part)):  # it stays one while it restarts
             return ""
         if not any(part[key] is Condition.DOWN and (is_address(key) or oracle.resolve(key)) for key in part):

@@ -465,7 +465,7 @@ class Oracle:
         return [
             key
             for key, target in pool.targets.items()
-            if conditions.get(key) in (Condition.DOWN, Condition.NEW) and self.is_newcomer(name, key)
+            if conditions.get(key) in (Condition.DOWN, Condition.NEW) and key not in pool.given
             if target.is_up is False and target.failure.accepts_connections
         ]
 

@@ -10,6 +10,7 @@ from node.monitoring.delegations import delegation_status
 from node.state.endpoints import counted_states, drained_keys
 from node.state.service_health import assess_service
 from node.state.state import ServiceState, State, is_catalog
+from node.zone.name import Name
 from node.zone.zone import Zone
 
 Badge = tuple[str, str]
@@ -28,6 +29,8 @@ _DS_BADGES: dict[DsState, Badge] = {
     "wrong": ("Wrong DS", "bad"),
 }
 _SERVICE_TONES = {"critical": "bad", "warning": "warn", "note": "info", "ok": "ok"}
+_judged: dict[Name, tuple[ServiceState, bool]] = {}
+"""The last judged state of each service, and whether it is failing. Every page counts them, some in the event loop."""
 
 
 def zone_badges(checks: DelegationChecks, state: State, zone_name: str) -> list[Badge]:
@@ -122,4 +125,13 @@ def _count_verdicts(verdicts: Sequence[str]) -> str:
 
 def count_failing_services(state: State) -> int:
     """Return the number of services whose health is a warning or worse."""
-    return sum(assess_service(stored).severity in ("critical", "warning") for stored in state.services.values())
+    if len(_judged) > 2 * len(state.whole.services):  # most of them have been deleted
+        _judged.clear()
+    count = 0
+    for fqdn, stored in state.services.items():
+        judged, is_failing = _judged.get(fqdn, (None, False))
+        if judged is not stored:
+            is_failing = assess_service(stored).severity in ("critical", "warning")
+            _judged[fqdn] = stored, is_failing
+        count += is_failing
+    return count

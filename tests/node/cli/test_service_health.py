@@ -82,3 +82,13 @@ def test_list_counts_the_fallback_of_a_dead_pool_as_down(
     run_commands(f"endpoint drain {EU}/{ONE}")
     (line,) = [line for line in run_commands("service list")[0].out.splitlines() if line.startswith("shop")]
     assert "1 down" in line
+
+
+def test_menu_counts_a_service_only_while_it_fails(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    badge = '1<span class="hidden"> with failures'
+    api = Api(cluster)
+    assert badge not in api.get("/zones").text
+    run_commands(f"endpoint drain {WWW}/* --allow-empty")
+    assert badge in api.get("/zones").text
+    run_commands(f"endpoint undrain {WWW}/*")
+    assert badge not in api.get("/zones").text

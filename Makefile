@@ -12,7 +12,6 @@ WORKERS ?= auto
 PYTEST_ARGS ?=
 MARKERS ?= not live
 DIST ?= dist
-NEW_PYTHON ?= /usr/bin/python3
 # Keep compiled modules: without them each start of a node takes a second longer.
 export PYTHONDONTWRITEBYTECODE :=
 
@@ -49,8 +48,8 @@ test-all:  ## run the slow tests too, but not the live ones, nor those of check-
 durations:  ## measure again which tests are slow
 	$(PYTEST) -m 'not live and not release' --record-durations
 
-check-readme:  ## run the README's commands for the demo and the tests like a new user (as root): NEW_PYTHON=python3.15
-	$(PYTHON) -m scripts.check_readme $(NEW_PYTHON)
+check-readme:  ## run the README's commands for the demo and the tests like a new user (as root)
+	$(PYTHON) -m scripts.check_readme
 
 LIVE = tests
 FAILURES = tests/live/failures/test_table.py
@@ -65,7 +64,7 @@ check-failures:  ## cause each failure of docs/reference/failures.md in a real c
 	$(PYTHON) -m pytest -q -m '' $(PYTEST_ARGS) $(FAILURES)
 
 check-release:  ## install what is needed, and test the package, the image, the benchmarks and the test tools (as root on Debian)
-	PYTHON=$(NEW_PYTHON) .ci/release $(PYTEST_ARGS)
+	.ci/release $(PYTEST_ARGS)
 
 check-deploy:  ## test clusters under systemd and podman (as root, outside a container); not part of .ci/run
 	QDNS_FORBID_SKIPS=1 $(PYTHON) -m pytest -q -m machines $(PYTEST_ARGS) tests/live/deploy
@@ -98,7 +97,7 @@ bench:
 run:  ## start one node with the demo
 	$(PYTHON) -m scripts.run_module node dev --with-demo
 
-COMPILE = $(PYTHON) -m uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-header --no-annotate
+COMPILE = $(PYTHON) -m uv pip compile -q --universal --python-version 3.15 --generate-hashes --no-header --no-annotate
 
 lock:  ## pin the libraries after a change of pyproject.toml; newer ones: make lock UPGRADE=--upgrade
 	$(COMPILE) pyproject.toml --all-extras --group build $(UPGRADE) -o requirements/test.txt

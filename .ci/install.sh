@@ -8,7 +8,8 @@ fail() {
 
 [ "$(id -u)" = 0 ] || fail "run it as root: it installs packages, and tests create network namespaces"
 command -v apt-get >/dev/null || fail "it needs Debian; elsewhere, run make check and make check-live"
-command -v micromamba >/dev/null || fail "install micromamba: OpenTofu comes from conda-forge"
+command -v micromamba >/dev/null || fail "install micromamba: Python and OpenTofu come from conda-forge"
+node -e 'process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)' || fail "install Node.js 26 or later, with npm"
 
 export DEBIAN_FRONTEND=noninteractive PATH="$PATH:/usr/sbin:/sbin"
 packages=(
@@ -18,11 +19,11 @@ packages=(
     kea-dhcp-ddns-server dnsdist nginx-light redis-server
     prometheus prometheus-blackbox-exporter chromium-headless-shell
     gcc-aarch64-linux-gnu libc6-dev-arm64-cross clang libclang-rt-dev
-    gcc libc6-dev make iproute2 nftables python3-venv man-db
+    gcc libc6-dev make iproute2 nftables man-db
     "${more_packages[@]}"
 )
 # These often come from elsewhere, and Debian's package would conflict with them or upgrade a running system.
-for program_and_package in npm:npm git:git curl:curl openssl:openssl pgrep:procps systemd-analyze:systemd; do
+for program_and_package in git:git curl:curl openssl:openssl pgrep:procps systemd-analyze:systemd; do
     command -v "${program_and_package%:*}" >/dev/null || packages+=("${program_and_package#*:}")
 done
 (
@@ -36,21 +37,24 @@ done
     apt-get install -qq -y --no-install-recommends "${packages[@]}" >/dev/null
 )
 
-# The newest supported Python; pyproject.toml has it among its classifiers.
-NEWEST_PYTHON=3.15
-# An ordinary user runs it, who may not be able to enter this checkout.
-newest="/opt/quorumdns-ci/python$NEWEST_PYTHON"
+# Debian's Python is too old. Ordinary users run this one too, who may not be able to enter this checkout.
+python_version=$(cat .python-version)
+python_home="/opt/quorumdns-ci/python$python_version"
+if [ ! -e "$python_home/bin/python" ]; then
+    rm -rf "$python_home"
+    micromamba create -qy -p "$python_home" -c conda-forge "python=$python_version" pip >/dev/null
+fi
 
 install_programs() {
     # axe checks the accessibility of the dashboard.
     if [ ! -e .ci/axe/axe.min.js ]; then
         mkdir -p .ci/axe
-        (cd .ci/axe && npm pack --loglevel=error axe-core@4.14.1 >/dev/null && tar xzf axe-core-*.tgz --strip-components=1 package/axe.min.js)
+        (cd .ci/axe && npm pack --loglevel=error axe-core@4.14.2 >/dev/null && tar xzf axe-core-*.tgz --strip-components=1 package/axe.min.js)
     fi
     # The identity provider for the test of log-in by OpenID Connect.
     if [ ! -e .ci/oidc/node_modules/oidc-provider ]; then
         mkdir -p .ci/oidc
-        (cd .ci/oidc && npm install --loglevel=error --no-audit --no-fund --prefix . oidc-provider@9.16.1 >/dev/null)
+        (cd .ci/oidc && npm install --loglevel=error --no-audit --no-fund --prefix . oidc-provider@9.17.0 >/dev/null)
     fi
     # OpenTofu with its providers for dynamic updates and for HTTP APIs.
     if [ ! -e .ci/tofu/plugins/registry.terraform.io/hashicorp/restapi/3.0.0 ]; then
@@ -77,20 +81,13 @@ install_programs() {
             mv unpacked root
         )
     fi
-    if [ ! -e "$newest/bin/python" ]; then
-        rm -rf "$newest"
-        micromamba create -qy -p "$newest" -c conda-forge "python=$NEWEST_PYTHON" pip >/dev/null
-    fi
 }
 # pip uses one core, so these get the other one meanwhile.
 install_programs &
 installation=$!
 
-# The package runs on Debian's Python. It is also faster than one that was built without optimization, as pyenv does.
-PYTHON="${PYTHON:-/usr/bin/python3}"
-"$PYTHON" -c 'import sys; sys.exit(sys.version_info < (3, 11))' || fail "Python 3.11 or later is needed"
 # A new environment of its own, so that the result does not depend on what a developer has installed in .venv.
-"$PYTHON" -m venv --clear .ci/venv
+"$python_home/bin/python" -m venv --clear .ci/venv
 . .ci/venv/bin/activate
 pip install -q -r requirements/test.txt
 pip install -q --no-build-isolation -e .

@@ -14,5 +14,5 @@ def _refuse(reason: str) -> None:
 
 if sys.platform != "linux":
     _refuse("quorumdns runs only on Linux; use a virtual machine or the container image")
-if sys.version_info < (3, 11) or sys.implementation.name != "cpython":
-    _refuse("quorumdns needs CPython 3.11 or later; install it with such a Python, or use the container image")
+if sys.version_info < (3, 15) or sys.implementation.name != "cpython":
+    _refuse("quorumdns needs CPython 3.15 or later; install it with such a Python, or use the container image")

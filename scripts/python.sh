@@ -14,7 +14,7 @@ python=$venv/bin/python
 # This folder in .venv has a file for each finished step of the installation, and the checksums of its inputs.
 STAMPS=quorumdns-stamps
 stamps=$venv/$STAMPS
-IS_SUPPORTED='import sys; sys.exit(sys.version_info < (3, 11) or sys.implementation.name != "cpython")'
+IS_SUPPORTED='import sys; sys.exit(sys.version_info < (3, 15) or sys.implementation.name != "cpython")'
 
 fail() {
     echo "error: $1" >&2
@@ -36,8 +36,8 @@ has() {
 }
 
 create_venv() {
-    advice="install Python 3.11 or later with its module venv, because quorumdns needs it and the PATH has none"
-    for candidate in python3 python3.11 python3.12 python3.13 python3.14 python3.15; do
+    advice="install Python 3.15 or later with its module venv, because quorumdns needs it and the PATH has none"
+    for candidate in python3 python3.15; do
         "$candidate" -c "$IS_SUPPORTED" 2>/dev/null || continue
         # Without Debian's package python3-venv, only ensurepip is missing.
         if "$candidate" -c 'import ensurepip, venv' 2>/dev/null; then
@@ -98,7 +98,7 @@ prepare_venv() {
     # If its Python was uninstalled, .venv has a broken link. The user decides what happens to such a folder.
     [ -e "$python" ] || [ -L "$python" ] || create_venv
     "$python" -c "$IS_SUPPORTED" 2>/dev/null ||
-        fail ".venv has no working Python 3.11 or later; move that folder away, and run make again"
+        fail ".venv has no working Python 3.15 or later; move that folder away, and run make again"
     remove_outdated_stamps
     # The build tools come first, so that pip builds quorumdns and libraries without a wheel with locked versions.
     install_part build -r requirements/build.txt

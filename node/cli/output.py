@@ -327,7 +327,6 @@ def _csv_line(values: Iterable[object]) -> str:
     import csv
 
     line = io.StringIO()
-    # Older versions of Python quote a cell with CR only if the line end has one, as that of the default dialect does.
     csv.writer(line).writerow("" if value is None else _FORMULA_START.sub("'", str(value)) for value in values)
     return line.getvalue().removesuffix("\r\n")
 

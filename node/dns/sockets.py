@@ -25,7 +25,6 @@ _PORT_TRIES = 20
 _BUFFER_BYTES = 1024 * 1024
 _BACKLOG = 512
 _IN_USE_INTERVAL_S = 0.01
-_IP_PKTINFO = 8  # Linux; in the socket module since Python 3.14
 _IP_MTU_DISCOVER = 10
 _IPV6_MTU_DISCOVER = 23
 _PMTUDISC_OMIT = 5
@@ -183,7 +182,7 @@ def _enable_pktinfo(opened: socket.socket) -> None:
     if opened.family == socket.AF_INET6:
         opened.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
     else:
-        opened.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
+        opened.setsockopt(socket.IPPROTO_IP, socket.IP_PKTINFO, 1)
 
 
 def _ignore_path_mtu(opened: socket.socket) -> None:

@@ -51,7 +51,7 @@ _PARAMETER = rb"%s[ \t]*=[ \t]*(?:[!-:<-~]+[ \t]*)?" % _LABEL
 _ISSUE_VALUE = re.compile(
     rb"[ \t]*(?:%s(?:\.%s)*[ \t]*)?(?:;[ \t]*(?:%s(?:;[ \t]*%s)*)?)?" % (_LABEL, _LABEL, _PARAMETER, _PARAMETER)
 )
-"""RFC 8659 section 4.2. Possessive quantifiers are not an option here: Python 3.11.2 matches them wrongly."""
+"""RFC 8659 section 4.2."""
 _BAD_ISSUER = (
     "this value forbids every certificate authority (RFC 8659 section 4.2); write the domain of one authority, as in "
     '0 issue "letsencrypt.org", or ";" to forbid all on purpose'

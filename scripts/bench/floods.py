@@ -47,7 +47,6 @@ WARM_UP_S = 3.0
 TIMEOUT_S = 1.0
 PAUSE_S = 0.05
 _PACKETS_AT_ONCE = 50
-_IP_PKTINFO = 8
 
 
 @dataclass(frozen=True)
@@ -102,7 +101,7 @@ def send_flood(flood: Flood, port: int, rate: int) -> None:
                 source = bytes(
                     (127, 1, number >> 8 & 255, number & 255) if flood.way == "forged" else (127, 1, 0, 1)
                 )
-                sender = (socket.IPPROTO_IP, _IP_PKTINFO, struct.pack("=I4s4x", 0, source))
+                sender = (socket.IPPROTO_IP, socket.IP_PKTINFO, struct.pack("=I4s4x", 0, source))
                 datagrams.sendmsg([flood.packet], [sender], 0, (HOST, port))
             elif number % _PACKETS_AT_ONCE == 0:
                 stream = streams[number // _PACKETS_AT_ONCE % CONNECTIONS]

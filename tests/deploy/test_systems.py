@@ -23,8 +23,8 @@ def read_refusal(program: str) -> str:
     ("disguise", "reason"),
     [
         ("sys.platform = 'darwin'", "only on Linux; use"),
-        ("sys.version_info = (3, 10, 12)", "CPython 3.11 or later; install"),
-        ("sys.implementation.name = 'pypy'", "CPython 3.11 or later; install"),
+        ("sys.version_info = (3, 14, 8)", "CPython 3.15 or later; install"),
+        ("sys.implementation.name = 'pypy'", "CPython 3.15 or later; install"),
     ],
 )
 def test_start_is_refused(disguise: str, reason: str) -> None:

@@ -199,7 +199,7 @@ def test_failed_installation_shows_its_cause(project: SmallProject) -> None:
 @pytest.mark.parametrize(
     ("defect", "advice"),
     [
-        ("sys.version_info = (3, 10)", "error: install Python 3.11 or later"),
+        ("sys.version_info = (3, 14)", "error: install Python 3.15 or later"),
         ("sys.modules['ensurepip'] = None", "apt install python3-venv"),
     ],
 )
@@ -209,8 +209,8 @@ def test_unsuitable_python_is_explained_or_passed_over(project: SmallProject, de
     sentence, _line_of_make = project.run("make", "-s", "dist", exit_code=2).splitlines()
     assert advice in sentence
     assert not project.venv.exists()
-    suitable.rename(project.folder / "bin/python3.12")
-    assert "Creating .venv with python3.12" in project.run("make", "dist")
+    suitable.rename(project.folder / "bin/python3.15")
+    assert "Creating .venv with python3.15" in project.run("make", "dist")
 
 
 def test_broken_venv_is_not_deleted(project: SmallProject) -> None:

@@ -21,7 +21,6 @@ _HEADER_WORDS = 8
 """Size of ``struct mmsghdr`` in words of 64 bits."""
 _LENGTH_WORD = 7
 """Index of ``msg_len`` in ``struct mmsghdr``."""
-_IP_PKTINFO = 8
 _PKTINFO_BYTES = {socket.AF_INET: socket.CMSG_SPACE(12), socket.AF_INET6: socket.CMSG_SPACE(20)}
 _CMSG = struct.Struct("=Qii")
 
@@ -172,4 +171,4 @@ class SocketBatch:
 def _has_pktinfo(bound: socket.socket) -> bool:
     if bound.family == socket.AF_INET6:
         return bool(bound.getsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO))
-    return bool(bound.getsockopt(socket.IPPROTO_IP, _IP_PKTINFO))
+    return bool(bound.getsockopt(socket.IPPROTO_IP, socket.IP_PKTINFO))

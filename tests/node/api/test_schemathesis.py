@@ -27,7 +27,7 @@ OPTIONS = (
     "--request-timeout=20",
     "--warnings=off",
     "--no-color",
-    f"--workers={1 if 'coverage' in PHASES else 2}",  # in threads CPython 3.11 loses count in what that phase parses
+    "--workers=2",
 )
 RUN = "import sys; from schemathesis.cli import schemathesis; sys.argv[0] = 'schemathesis'; schemathesis()"
 

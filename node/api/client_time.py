@@ -4,7 +4,6 @@ import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 from math import ceil
-from typing import TypeVar
 
 from node.api.auth.authentication import OTHER_NODE
 from node.api.http.http_types import Request
@@ -18,8 +17,6 @@ from node.util.cancellation import NeedsThread, run_briefly
 from node.util.processor_time import TimeAccounts, current_account, start_charging
 from node.util.shell import quote_word
 from node.util.text import format_seconds
-
-T = TypeVar("T")
 
 THREADS = 16
 """Only one thread runs Python at a time. There are more so that a short request need not wait for the long ones."""
@@ -73,7 +70,7 @@ class QuickSteps:
     def __init__(self) -> None:
         self._is_quick: dict[tuple[str, str, str], bool] = {}
 
-    async def run(
+    async def run[T](
         self,
         request: Request,
         step: str,
@@ -100,7 +97,7 @@ class QuickSteps:
                 self._is_quick[key] = time.perf_counter() - began_s < QUICK_STEP_S
         return await in_thread(request, partial(self._measure, key, work))
 
-    def _measure(self, key: tuple[str, str, str], work: Callable[[], T]) -> T:
+    def _measure[T](self, key: tuple[str, str, str], work: Callable[[], T]) -> T:
         began_s = time.thread_time()
         try:
             return work()

@@ -5,14 +5,12 @@ import contextlib
 import time
 from collections.abc import Coroutine
 from concurrent.futures import Future
-from typing import Any, TypeVar
+from typing import Any
 
 from node.util.processor_time import charge_all_work
 from node.util.tasks import log_loop_error, reporting_failure
 from node.util.threads import STOP_WAIT_S, start_thread
 from raft.event_loop import EventLoop
-
-T = TypeVar("T")
 
 
 class LoopThread:
@@ -39,7 +37,7 @@ class LoopThread:
             self._loop.call_soon_threadsafe(setattr, self, "_asked_s", None)
         return 0.0
 
-    async def run(self, work: Coroutine[Any, Any, T]) -> T:
+    async def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Return the result of a coroutine that runs in the thread."""
         return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self._loop))
 

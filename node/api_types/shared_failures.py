@@ -79,7 +79,7 @@ def _summarize(
         verb = "is" if len(servers) == 1 else "are"
         sentences = [f"{_name_some(names)} {verb} down{causes[0]}"]
     else:
-        sentences = [f"{_name_some(list(map(add, names, causes)))} are down"]
+        sentences = [f"{_name_some(list(map(add, names, causes, strict=True)))} are down"]
 
     for effect, (singular, plural) in _EFFECTS.items():
         if fqdns := [problem.subject for problem in effects if problem.effect == effect]:

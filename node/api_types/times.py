@@ -27,5 +27,5 @@ def parse_time(text: object) -> int | None:
         return None
     try:
         return round(datetime.fromisoformat(text).timestamp() * 1000)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None

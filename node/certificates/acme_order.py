@@ -160,7 +160,7 @@ def _connect(directory: str, network: _Network) -> client.ClientV2:
 def _explaining_errors(network: _Network) -> Iterator[None]:
     try:
         yield
-    except (AcmeError, OSError, MemoryError):
+    except AcmeError, OSError, MemoryError:
         raise
     except Exception as error:  # the library does not check responses, so it can raise anything
         raise AcmeError(_explain(error), network.retry_after_s) from None

@@ -63,7 +63,7 @@ class AcmeStore:
         try:
             key = self._account_path.read_bytes()
             load_pem_private_key(key, password=None)
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             key = key_pem(create_key())
             replace_file(self._account_path, key, _PRIVATE)
         return key

@@ -58,7 +58,7 @@ def requested_key(request: bytes) -> ec.EllipticCurvePublicKey:
         parsed = x509.load_pem_x509_csr(request)
         key = parsed.public_key()
         is_signed = parsed.is_signature_valid
-    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
+    except ValueError, UnsupportedAlgorithm, x509.InvalidVersion:
         raise CertificateError("the certificate signing request is not valid PEM") from None
     if not is_signed:
         raise CertificateError("the certificate signing request is not signed with its own key")

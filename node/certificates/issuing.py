@@ -126,7 +126,7 @@ def hosts_in(certificate: x509.Certificate | x509.CertificateSigningRequest) -> 
     """Return the addresses and host names in a server's certificate or signing request."""
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (x509.ExtensionNotFound, ValueError):
+    except x509.ExtensionNotFound, ValueError:
         return ()
     addresses = names.get_values_for_type(x509.IPAddress)
     host_names = (name for name in names.get_values_for_type(x509.DNSName) if name != _NO_HOST)

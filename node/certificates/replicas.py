@@ -26,7 +26,7 @@ def proven_certificate(
     """Return the certificate if it is this replica's, and its key signed the request. Raises ``CertificateError``."""
     try:
         present = x509.load_pem_x509_certificate(certificate)
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         raise CertificateError("the certificate is not valid PEM") from None
     # An old CA that the nodes still trust is not enough: with its stolen key, a thief could get into the new one.
     if not is_issued_by(present, x509.load_pem_x509_certificate(authority.certificate)):

@@ -196,7 +196,7 @@ def _read_mmdb(path: Path, grouping: _Grouping) -> list[Range]:
                 ranges.append((width, first, end, number))
                 if len(ranges) > _RANGES_MAX:
                     raise ValueError(f"it has more than {_RANGES_MAX} ranges; use fewer groups")
-    except (maxminddb.InvalidDatabaseError, UnicodeDecodeError):
+    except maxminddb.InvalidDatabaseError, UnicodeDecodeError:
         raise ValueError("it is not a complete MMDB file; unpack it, or download it again") from None
     return ranges
 
@@ -286,7 +286,7 @@ def _iter_rows(path: Path) -> Iterator[tuple[int, list[str]]]:
                     yield line, cells
     except csv.Error as error:
         raise ValueError(f"line {line}: {error}") from None
-    except (EOFError, gzip.BadGzipFile, zlib.error):
+    except EOFError, gzip.BadGzipFile, zlib.error:
         raise ValueError("it is not a complete gzip file; download it again") from None
 
 

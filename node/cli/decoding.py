@@ -8,20 +8,18 @@ import dataclasses
 import functools
 import operator
 from types import UnionType
-from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin
+from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
 import msgspec
 
 from node.cli.errors import ExitCode, Failure
-
-T = TypeVar("T")
 
 _SENT = "_sent"
 """The field in which a decoded struct keeps its JSON."""
 _HINT = "check that the node has the same version as this program"
 
 
-def decode(shape: type[T], sent: Any) -> T:
+def decode[T](shape: type[T], sent: Any) -> T:
     """Return a JSON value as a struct, or as a list of structs. Raises ``Failure`` if it does not fit."""
     try:
         return _convert(shape, sent)
@@ -31,7 +29,7 @@ def decode(shape: type[T], sent: Any) -> T:
         ) from None
 
 
-def decode_result(shape: type[T], sent: Any) -> T:
+def decode_result[T](shape: type[T], sent: Any) -> T:
     """Like ``decode``, for the response to a write. The error says that the write need not be repeated."""
     try:
         return _convert(shape, sent)
@@ -46,7 +44,7 @@ def as_sent(struct: object) -> Any:
     return msgspec.to_builtins(struct) if sent is None else sent
 
 
-def _convert(shape: type[T], sent: Any) -> T:
+def _convert[T](shape: type[T], sent: Any) -> T:
     annotation: Any = shape
     value: T = msgspec.convert(sent, _tolerant(annotation))
     _keep_sent(value, sent)

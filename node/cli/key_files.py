@@ -41,7 +41,7 @@ def parse_key(text: str, path: Path) -> dns.tsig.Key:
         written = values.get("algorithm", "hmac-sha256").lower()
         algorithm = dns.tsig.HMAC_MD5 if written == "hmac-md5" else dns.name.from_text(written)
         tsig_key = dns.tsig.Key(key.value, values["secret"], algorithm)
-    except (Failure, LookupError, StopIteration, TypeError, ValueError, dns.exception.DNSException):
+    except Failure, LookupError, StopIteration, TypeError, ValueError, dns.exception.DNSException:
         hint = f"tsig-keygen NAME > {path}"
         raise usage(
             f'{path} is not a TSIG key: key "NAME" {{ algorithm hmac-sha256; secret "..."; }};', hint

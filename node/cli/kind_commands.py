@@ -7,7 +7,7 @@ The ``Kind`` gives the words, the path in the API and the options. Add further c
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Literal, TypeVar, get_args
+from typing import Any, Literal, get_args
 
 import click
 
@@ -25,14 +25,13 @@ from node.util import fields
 from node.util.shell import quote_word
 
 Verb = Literal["list", "show", "create", "set", "delete"]
-T = TypeVar("T")
 
 
 def _write_fields(row: object, out: Printer) -> None:
     out.fields([(key, or_dash(value)) for key, value in as_sent(row).items()])
 
 
-def command_group(
+def command_group[T](
     kind: Kind[Any],
     columns: Sequence[Column[T]],
     *,

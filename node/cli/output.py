@@ -13,20 +13,12 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain, product, repeat
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import Any
 
 import click
 
 from node.cli.terminal import Terminal, columns_of, detect, printable
 from node.cli.times import ago
-
-if TYPE_CHECKING:
-    import typing_extensions  # only for the default; it is slow to import
-
-    RowT = typing_extensions.TypeVar("RowT", default=dict[str, Any])
-else:
-    RowT = TypeVar("RowT")
-T = TypeVar("T")
 
 FORMATS = ("table", "wide", "json", "jsonl", "csv", "name")
 GAP = 2
@@ -34,7 +26,7 @@ FLEXIBLE_COLUMNS_MIN = 10
 
 
 @dataclass(frozen=True, slots=True)
-class Column(Generic[RowT]):
+class Column[RowT = dict[str, Any]]:
     """A column of a table whose rows are structs, or dictionaries by default."""
 
     title: str
@@ -66,29 +58,29 @@ def or_dash(value: object) -> str:
     return "-" if value is None or value == "" else str(value)
 
 
-def field_column(
+def field_column[T](
     title: str, value: Callable[[T], object], *, right: bool = False, wide: bool = False, flexible: bool = False
 ) -> Column[T]:
     """Return a column that shows a value as ``or_dash`` does."""
     return Column(title, lambda row: or_dash(value(row)), right=right, wide=wide, flexible=flexible)
 
 
-def message_column(title: str, message: Callable[[T], str | None], *, wide: bool = False) -> Column[T]:
+def message_column[T](title: str, message: Callable[[T], str | None], *, wide: bool = False) -> Column[T]:
     """Return a flexible column of errors or warnings, which a narrow terminal shows in full below the table."""
     return Column(title, lambda row: or_dash(message(row)), wide=wide, flexible=True, footnote=message)
 
 
-def age_column(title: str, time: Callable[[T], str | None]) -> Column[T]:
+def age_column[T](title: str, time: Callable[[T], str | None]) -> Column[T]:
     """Return a column with the age of a time; in CSV it has the time."""
     return Column(title, lambda row: ago(time(row)), raw=time)
 
 
-def state_column(words: Mapping[str, str], state: Callable[[T], str]) -> Column[T]:
+def state_column[T](words: Mapping[str, str], state: Callable[[T], str]) -> Column[T]:
     """Return the column of states; ``words`` has the text of each. A state of a later version is shown unchanged."""
     return Column("STATE", lambda row: words.get(state(row), state(row)), raw=state)
 
 
-def table_lines(
+def table_lines[T](
     rows: Sequence[T], columns: Sequence[Column[T]], terminal: Terminal, *, headers: bool = True
 ) -> list[str]:
     """Return the lines of a table."""
@@ -104,7 +96,7 @@ def table_lines(
     return [*head, *body, "", *below] if footnotes else head + body
 
 
-def _iter_footnotes(rows: Sequence[T], columns: Sequence[Column[T]], widths: Sequence[int]) -> Iterator[str]:
+def _iter_footnotes[T](rows: Sequence[T], columns: Sequence[Column[T]], widths: Sequence[int]) -> Iterator[str]:
     """Yield the footnotes of the cells that do not fit, each after the first cell of its row.
 
     The last one announces the dropped columns that ask for it.
@@ -247,14 +239,14 @@ class Printer:
         """Write a line for people, or the value for programs."""
         self.show(value, lambda _value, out: out.line(out.commands(line)))
 
-    def show(self, value: T, write: Callable[[T, "Printer"], object]) -> None:
+    def show[T](self, value: T, write: Callable[[T, "Printer"], object]) -> None:
         """Call ``write`` to write a value for people, or write it as a document."""
         if self.is_for_people:
             write(value, self)
         else:
             self.document(value)
 
-    def table(self, rows: Sequence[T], columns: Sequence[Column[T]]) -> None:
+    def table[T](self, rows: Sequence[T], columns: Sequence[Column[T]]) -> None:
         """Write a table."""
         visible = [column for column in columns if self.format == "wide" or not column.wide]
         for line in table_lines(rows, visible, self.terminal, headers=self.headers):
@@ -267,7 +259,7 @@ class Printer:
         for name, value in shown:
             self.line(f"{name.ljust(width)}  {value}")
 
-    def rows(self, rows: Sequence[T], columns: Sequence[Column[T]], name: Callable[[T], str]) -> None:
+    def rows[T](self, rows: Sequence[T], columns: Sequence[Column[T]], name: Callable[[T], str]) -> None:
         """Write rows in whatever format was asked for; ``name`` is what ``-o name`` shows."""
         if self.format == "json":
             self.document(list(rows))

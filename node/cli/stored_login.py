@@ -41,7 +41,7 @@ def read_login(environ: Mapping[str, str]) -> Login | None:
         return None
     try:
         stored = json.loads(path.read_bytes())
-    except (FileNotFoundError, NotADirectoryError, PermissionError):  # sudo may keep the HOME of another user
+    except FileNotFoundError, NotADirectoryError, PermissionError:  # sudo may keep the HOME of another user
         return None
     except OSError as error:
         raise usage(f"cannot read {path}: {os_reason(error)}") from None

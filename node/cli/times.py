@@ -58,7 +58,7 @@ def clock(text: str | None) -> str:
         return "-"
     try:
         local = parse(text).astimezone()
-    except (ValueError, OverflowError):  # east of Greenwich, the end of the year 9999 is in the next one
+    except ValueError, OverflowError:  # east of Greenwich, the end of the year 9999 is in the next one
         return text
     today = datetime.fromtimestamp(now_s()).astimezone().date()
     return f"{local:%H:%M:%S}" if local.date() == today else f"{local:%Y-%m-%d %H:%M:%S}"

@@ -5,7 +5,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from node.cli.errors import ExitCode, Failure
 from node.cli.output import Printer
@@ -14,7 +14,6 @@ from node.cli.times import clock, utc_now
 if TYPE_CHECKING:
     from node.cli.client import Client
 
-T = TypeVar("T")
 RECONNECT_S = 2.0
 SETTLE_S = 0.1
 """Seconds to wait after an event, so that a burst of events causes one refresh."""
@@ -65,7 +64,7 @@ _CLEAR_BELOW = "\x1b[J"
 _CLEAR_REST = "\x1b[K"
 
 
-def watch(
+def watch[T](
     out: Printer,
     interval_s: float,
     fetch: Callable[[], T],

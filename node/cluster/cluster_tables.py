@@ -7,7 +7,7 @@ the results to the components.
 
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -22,7 +22,6 @@ from node.util.decoded_data import InvalidData, read_decoded
 from node.zone.dnssec.keys import CannotDecrypt, Keyring
 from node.zone.grant import Grant
 
-T = TypeVar("T", TsigTable, NotifyTable, Target)
 SECRET_KEYS: Mapping[type[Any], tuple[str, ...]] = {
     NotifyTable: ("url", "secret", "password"),
     TsigTable: ("secret",),
@@ -100,7 +99,7 @@ def read_grants(state: State, keyring: Keyring, sealed: SealedTable) -> tuple[Gr
     """Return the grants of a TSIG key; none if this node cannot read it."""
     try:
         table = _decrypt(state, keyring, sealed)
-    except (CannotDecrypt, InvalidData):
+    except CannotDecrypt, InvalidData:
         return ()
     return tuple(table.grant) if isinstance(table, TsigTable) else ()
 
@@ -137,7 +136,7 @@ def read_sealed(kind: SealedKind, data: Mapping[str, Any]) -> TsigTable | Notify
     return read_table(TsigTable, data) if kind == "tsig" else read_table(NotifyTable, data)
 
 
-def read_table(model: type[T], data: Mapping[str, Any]) -> T:
+def read_table[T: (TsigTable, NotifyTable, Target)](model: type[T], data: Mapping[str, Any]) -> T:
     """Read a table as the one of cluster.toml, but with the secrets themselves. Raises ``InvalidData``."""
     secrets = {key: data[key] for key in SECRET_KEYS[model] if isinstance(data.get(key), str)}
     # The model accepts only references to secrets, so it gets the secrets themselves after the validation.

@@ -6,13 +6,10 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextvars import copy_context
 from functools import partial
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from node.cluster.proposal_batch import ProposalBatch
 from node.util.processor_time import call_charged
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 _CALL_S_MAX = 60.0
 """A thread must not wait for ever for a loop that has stopped: the process could not end."""
@@ -33,7 +30,7 @@ class MainLoop:
         self._replies: dict[asyncio.AbstractEventLoop, ProposalBatch] = {}
         """By the event loop of the caller."""
 
-    async def run(self, work: Coroutine[Any, Any, T]) -> T:
+    async def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Return the result of a coroutine that runs in the main loop. Cancelling the caller cancels it, too.
 
         Await this in the event loop of any thread. It raises whatever the coroutine raises.
@@ -53,7 +50,7 @@ class MainLoop:
             raise
         return result
 
-    async def run_call(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    async def run_call[**P, T](self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Like ``call``, but awaitable, so that the caller's event loop is not blocked."""
 
         async def run() -> T:
@@ -61,7 +58,7 @@ class MainLoop:
 
         return await self.run(run())
 
-    def call(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def call[**P, T](self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Return the result of a function that runs in the main loop. It blocks; any thread may call it."""
         if self._loop is None or threading.get_ident() == self._thread_id:
             return work(*args, **kwargs)

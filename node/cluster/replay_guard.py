@@ -76,7 +76,7 @@ def read_checkpoint(data_dir: Path) -> Checkpoint | None:
     """Return None if the file is missing or damaged. Raises ``OSError``."""
     try:
         return msgspec.json.decode((data_dir / FILE_NAME).read_bytes(), type=Checkpoint)
-    except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):
+    except FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError:
         return None
 
 

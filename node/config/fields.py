@@ -4,7 +4,7 @@ import ipaddress
 import re
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, TypeAlias
+from typing import TYPE_CHECKING, Annotated, Any
 
 from msgspec import Meta, Struct, field
 
@@ -115,11 +115,11 @@ ApiAddress = Annotated[str, Parse(parse_api_url)]
 Ttl = Annotated[int, Meta(ge=1, le=604_800)]
 
 if TYPE_CHECKING:  # the type after parsing
-    Contact: TypeAlias = Name
-    FilePath: TypeAlias = Path
-    SecretText: TypeAlias = Secret
-    KeyFile: TypeAlias = Secret
-    WebhookUrl: TypeAlias = str | Secret
+    type Contact = Name
+    type FilePath = Path
+    type SecretText = Secret
+    type KeyFile = Secret
+    type WebhookUrl = str | Secret
 else:
     Contact = Annotated[str, Parse(_contact)]
     FilePath = Annotated[str, Parse(_file_path)]
@@ -184,11 +184,11 @@ def _off(value: bool) -> None:
 
 
 if TYPE_CHECKING:  # the type after parsing
-    AllowedEntry: TypeAlias = Allowed
-    NetworkEntry: TypeAlias = Network
-    ClientNetwork: TypeAlias = Network
-    GrantEntry: TypeAlias = Grant
-    Off: TypeAlias = None
+    type AllowedEntry = Allowed
+    type NetworkEntry = Network
+    type ClientNetwork = Network
+    type GrantEntry = Grant
+    type Off = None
 else:
     AllowedEntry = Annotated[str, Parse(_allowed)]
     NetworkEntry = Annotated[str, Parse(_network)]

@@ -129,7 +129,7 @@ def is_data_of(name: str, data_dir: Path) -> bool:
 
     try:
         return journal_records.decode_header(head)[0].node == name
-    except (journal_records.BadHeader, journal_records.UnknownJournalVersion):
+    except journal_records.BadHeader, journal_records.UnknownJournalVersion:
         return False
 
 

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import tomli
 
@@ -158,10 +158,9 @@ class ConfigDraft(Findings):
         self.duplicates([(value, path) for value, path in values if value], message)
 
 
-T = TypeVar("T", bound=Model)
-
-
-def read_table(table: type[T], data: Mapping[str, Any], findings: Findings, faults: DocumentErrors) -> T | None:
+def read_table[T: Model](
+    table: type[T], data: Mapping[str, Any], findings: Findings, faults: DocumentErrors
+) -> T | None:
     """Parse a table; errors become findings."""
     parsed = validation.read(table, data, faults)
     findings.items += map(_diagnostic, faults)

@@ -54,7 +54,7 @@ class Index:
                 self._value(_skip(_SPACES, text, 0), ())
             else:
                 self._document()
-        except (_Malformed, RecursionError):
+        except _Malformed, RecursionError:
             pass
 
     def position(self, offset: int) -> tuple[int, int]:

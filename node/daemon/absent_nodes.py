@@ -106,7 +106,7 @@ async def _leads_to(context: NodeContext, node: str, address: ListenAddress, zon
             packet = await exchange_udp(query, (address.host, address.port), ANSWER_S)
         response = read_response(packet, zone, SOA)
         return response is not None and response.read_nsid() == nsid.encode()
-    except (OSError, BadResponse):
+    except OSError, BadResponse:
         return False
 
 

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import structlog
 
@@ -31,7 +31,6 @@ from raft.proposal import Committed
 if TYPE_CHECKING:
     from node.certificates.acme_order import AcmeOrder
 
-T = TypeVar("T")
 logger = structlog.get_logger()
 
 ORDER_S_MAX = 600
@@ -168,7 +167,7 @@ class AcmeRenewer:
             chain_and_key = await self._in_thread(order.finish)
             await self._in_thread(partial(self._store.save_certificate, chain_and_key, self._now_s()))
             await self._load_certificate()
-        except (AcmeError, OSError):  # not ``finally``: a node that stops leaves the records to their leases
+        except AcmeError, OSError:  # not ``finally``: a node that stops leaves the records to their leases
             await self._withdraw(records)
             raise
         await self._withdraw(records)
@@ -235,7 +234,7 @@ class AcmeRenewer:
         self._certificate = await self._in_thread(self._store.load_certificate)
         choose_by_server_name(self._own, self._certificate.served)
 
-    async def _in_thread(self, call: Callable[[], T]) -> T:
+    async def _in_thread[T](self, call: Callable[[], T]) -> T:
         return await run_in_own_thread(self, call)
 
     def _report(self, cause: str) -> None:

@@ -43,7 +43,7 @@ class AddressWriters:
         # A table that did not change is the same object.
         inputs = state.tokens, state.users, state.tsig_keys, state.oidc, self._file.tokens, self._grants()
         cached = self._cached  # read once, as several threads get here
-        if cached is None or not all(map(is_, inputs, cached[0])):
+        if cached is None or not all(map(is_, inputs, cached[0], strict=True)):
             cached = self._cached = inputs, self._read_rights(state)
         return cached[1]
 

@@ -70,7 +70,7 @@ async def _serve(site: _Site, reader: asyncio.StreamReader, writer: asyncio.Stre
             head = await reader.readuntil(b"\r\n\r\n")
             writer.write(_answer(site, head))
             await writer.drain()
-    except (TimeoutError, OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
+    except TimeoutError, OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError:
         pass
     finally:
         writer.close()

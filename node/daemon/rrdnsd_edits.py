@@ -103,5 +103,5 @@ def _make_digests(services: Iterable[Service], targets: Iterable[Target]) -> Dig
 def _read_applied(path: Path) -> Digests | None:
     try:
         return msgspec.json.decode(path.read_bytes(), type=Digests)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None

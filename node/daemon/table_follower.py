@@ -78,7 +78,7 @@ class TableFollower:
         """Use the tables of the newest State."""
         state = self._cluster.state
         # The State is immutable, so a table that did not change is the same object.
-        if any(map(is_not, _followed_tables(state), _followed_tables(self._seen))):
+        if any(map(is_not, _followed_tables(state), _followed_tables(self._seen), strict=True)):
             self._apply()
 
     def _apply(self) -> None:

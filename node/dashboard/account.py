@@ -79,7 +79,7 @@ def _pending_secret(context: ApiContext, request: Request) -> str:
     try:
         sealed = bytes.fromhex(request.form.get("pending", ""))
         return Keyring(context.form_key).decrypt(_pending_purpose(context, request), sealed).decode()
-    except (CannotDecrypt, ValueError):
+    except CannotDecrypt, ValueError:
         raise Problem("bad_request", "this form has expired", "open your account and start again") from None
 
 

@@ -146,7 +146,7 @@ async def _log_in_with_code(
     expired = BadToken("unauthorized", "This login has expired. Enter your password again.")
     try:
         text = Keyring(context.form_key).decrypt(_TICKET, bytes.fromhex(sealed_ticket))
-    except (CannotDecrypt, ValueError):
+    except CannotDecrypt, ValueError:
         raise expired from None
     ticket = msgspec.json.decode(text, type=_Ticket)
     user = context.state().users.get(ticket.user)

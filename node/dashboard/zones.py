@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Collection
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any
 
 from starlette.responses import Response
 
@@ -28,7 +28,6 @@ from node.zone.zone import Zone, sort_names
 
 AUDIT_ENTRIES_READ = 20_000
 """A page looks through at most this many entries of the audit log."""
-T = TypeVar("T")
 
 
 @page("/zones", accepts_zone_scopes=True)
@@ -137,7 +136,7 @@ def render_zone_page(
     )
 
 
-def read_field(field: str, read: Callable[[], T]) -> T:
+def read_field[T](field: str, read: Callable[[], T]) -> T:
     """Read a field of the form. Raises ``Problem`` with its name."""
     try:
         return read()

@@ -8,7 +8,6 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import lru_cache, partial
 from itertools import chain
-from typing import TypeVar
 
 import msgspec
 from immutables import Map
@@ -40,10 +39,9 @@ Key = tuple[Name, Name]
 """Zone and name."""
 Zones = Mapping[Name, Zone]
 _NO_LAYERS = make_stack(())
-K = TypeVar("K")
 
 
-def _changed_keys(old: Mapping[K, object], new: Mapping[K, object]) -> set[K]:
+def _changed_keys[K](old: Mapping[K, object], new: Mapping[K, object]) -> set[K]:
     if old is new:
         return set()
     return {key for key in {*old, *new} if old.get(key) != new.get(key)}

@@ -251,7 +251,7 @@ def compare(
 def _type(text: str) -> int:
     try:
         return int(dns.rdatatype.from_text(text))
-    except (dns.exception.DNSException, ValueError):
+    except dns.exception.DNSException, ValueError:
         raise usage(f"{text} is not a record type") from None
 
 

@@ -1,13 +1,10 @@
 """The form of a problem in the status, and the search that runs the checks for problems."""
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import ParamSpec
 
 from node.api_types.problems import StatusProblem
 from node.util.failures import Failures
 from node.util.faults import FaultSeverity
-
-P = ParamSpec("P")
 
 
 def problem_row(
@@ -42,14 +39,14 @@ class ProblemSearch(Failures):
         self.results: dict[str, list[StatusProblem]] = {}
         """The problems that each check has found."""
 
-    def run(
+    def run[**P](
         self, find: Callable[P, Iterable[StatusProblem]], *arguments: P.args, **options: P.kwargs
     ) -> list[StatusProblem]:
         """Run a check of the whole cluster. Its name is that of the function, without the verb."""
         name = find.__name__.lstrip("_").removeprefix("find_").replace("_", " ")
         return self.run_as(name, find, *arguments, **options)
 
-    def run_as(
+    def run_as[**P](
         self, name: str, find: Callable[P, Iterable[StatusProblem]], *arguments: P.args, **options: P.kwargs
     ) -> list[StatusProblem]:
         """Run a check under a name that is unique in this search.

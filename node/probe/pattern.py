@@ -98,7 +98,7 @@ class Patterns:
         try:
             async with asyncio.timeout(_ANSWER_LIMIT_S):
                 return await _exchange(worker, pattern, text)
-        except (TimeoutError, OSError, EOFError):
+        except TimeoutError, OSError, EOFError:
             if await self._kill() == -signal.SIGVTALRM:
                 _charge(SEARCH_LIMIT_S)
                 self._mark_slow(pattern, source)

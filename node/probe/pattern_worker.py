@@ -40,7 +40,7 @@ def find(pattern: str, text: str) -> SearchOutcome:
     """Search the pattern anywhere in the text."""
     try:
         return SearchOutcome.FOUND if re.search(pattern, text) else SearchOutcome.MISSING
-    except (re.error, RecursionError, OverflowError):
+    except re.error, RecursionError, OverflowError:
         return SearchOutcome.INVALID
 
 

@@ -536,7 +536,7 @@ def sentinel_name(zone: Name) -> Name:
         raise PushError("permanent", "fence", text, scope="zone") from None
 
 
-def sentinel(name: Name, plan: int) -> RRset:
+def sentinel_rrset(name: Name, plan: int) -> RRset:
     """Return the TXT RRset with the number of the plan in the zone."""
     text = _SENTINEL_TEXT + str(plan).encode()
     return make_rrset(name, TXT, _SENTINEL_TTL, [bytes((len(text),)) + text])
@@ -583,7 +583,7 @@ def _sentinel_replacement(
     zone: Name, present: Mapping[Key, RRset], options: DeliveryOptions
 ) -> PushReplacement:
     name = sentinel_name(zone)
-    return PushReplacement(name, TXT, present.get((name, TXT)), sentinel(name, options.plan))
+    return PushReplacement(name, TXT, present.get((name, TXT)), sentinel_rrset(name, options.plan))
 
 
 async def normalize_rrsets(client: PushClient, zone_plan: ZonePlan) -> tuple[DesiredRRset, ...]:

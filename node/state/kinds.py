@@ -13,7 +13,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from operator import attrgetter
-from typing import Any, Generic, Literal, TypeVar
+from typing import Any, Literal, TypeVar
 
 import msgspec
 from immutables import Map
@@ -39,7 +39,7 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 @dataclass(frozen=True)
-class Change(Generic[S]):
+class Change[S: msgspec.Struct]:
     """The spec of an object before and after; None where the object does not exist."""
 
     kind: "BaseKind[S]"
@@ -61,7 +61,7 @@ class Change(Generic[S]):
 
 
 @dataclass(frozen=True)
-class Edit(Change[S]):
+class Edit[S: msgspec.Struct](Change[S]):
     """A change that a command asks for. Its specs may be equal."""
 
     kind: "Kind[S]"
@@ -92,7 +92,7 @@ def write_row(draft: Draft, edit: Edit[Any], **row_fields: Any) -> None:
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
-class BaseKind(ABC, Generic[S]):
+class BaseKind[S: msgspec.Struct](ABC):
     """What the audit log, plans and undo know about one kind of object."""
 
     name: str
@@ -193,7 +193,7 @@ class BaseKind(ABC, Generic[S]):
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
-class Kind(BaseKind[S]):
+class Kind[S: msgspec.Struct](BaseKind[S]):
     """The rules for one kind of plain object.
 
     There are three hooks: ``apply``, ``view`` and ``can_undo``. Write any other special rule by hand where it
@@ -313,7 +313,7 @@ def key_text(key: Any) -> str:
     return key if isinstance(key, str) else " ".join(key)
 
 
-def put_object(
+def put_object[S: msgspec.Struct](
     draft: Draft, kind: Kind[S], spec: S, if_index: int | None = None, *, force: bool = False
 ) -> Result:
     """Create or replace an object. Its domain names must be canonical."""
@@ -329,7 +329,9 @@ def put_object(
     return kind.apply(draft, Edit(kind, key, before, spec, force)) or draft.accepted()
 
 
-def delete_object(draft: Draft, kind: Kind[S], key: Any, if_index: int | None, *, force: bool) -> Result:
+def delete_object[S: msgspec.Struct](
+    draft: Draft, kind: Kind[S], key: Any, if_index: int | None, *, force: bool
+) -> Result:
     """Delete an object."""
     before = kind.find(draft.state, key)
     if before is None:

@@ -7,7 +7,7 @@ The history of a zone begins with its latest creation. ``ZoneView.shows_history`
 """
 
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from immutables import Map
 from msgspec.structs import replace
@@ -16,18 +16,16 @@ from node.state.all_kinds import KINDS
 from node.state.changes.audit_log import find_entry
 from node.state.host_targets import with_watchers
 from node.state.state import (
-    AnyPublisher,
     AuditEntry,
     AuditLog,
     Event,
+    Publisher,
     State,
     ZoneView,
     with_hosts,
     zone_lifetime,
 )
 from node.zone.name import Name, to_text
-
-T = TypeVar("T")
 
 
 def update_view(view: ZoneView, state: State) -> ZoneView:
@@ -114,11 +112,13 @@ def with_followers(view: ZoneView) -> State:
     return with_watchers(replace(view, services=services, aliases=aliases, **servers))
 
 
-def _select_publishers(table: "Map[Name, AnyPublisher]", zones: frozenset[Name]) -> "Map[Name, AnyPublisher]":
+def _select_publishers[AnyPublisher: Publisher](
+    table: "Map[Name, AnyPublisher]", zones: frozenset[Name]
+) -> "Map[Name, AnyPublisher]":
     return Map({fqdn: _hide_lookups(publisher) for fqdn, publisher in table.items() if publisher.zone in zones})
 
 
-def _hide_lookups(publisher: AnyPublisher) -> AnyPublisher:
+def _hide_lookups[AnyPublisher: Publisher](publisher: AnyPublisher) -> AnyPublisher:
     """Keep only the agreed addresses of host names that an administrator chose.
 
     Their look-ups have no limits, so the details may name other clients' zones and what internal resolvers say.
@@ -155,7 +155,7 @@ def _shows_entry(view: ZoneView, entry: AuditEntry) -> bool:
     return bool(entry.zones) and all(view.shows_history(zone, entry.index) for zone in entry.zones)
 
 
-def _select(by_zone: "Map[Name, T]", zones: frozenset[Name]) -> "Map[Name, T]":
+def _select[T](by_zone: "Map[Name, T]", zones: frozenset[Name]) -> "Map[Name, T]":
     return Map({zone: by_zone[zone] for zone in zones if zone in by_zone})
 
 

@@ -9,9 +9,6 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from math import inf
-from typing import TypeVar
-
-T = TypeVar("T")
 
 SLICE_S = 0.002
 """After working for this many seconds, a thread sleeps, so that the event loop and Raft can run."""
@@ -83,7 +80,7 @@ def lift_time_limit() -> None:
     _thread.ends_s = inf
 
 
-def run_briefly(work: Callable[[], T], seconds: float) -> T:
+def run_briefly[T](work: Callable[[], T], seconds: float) -> T:
     """Do work in an event loop. Raises ``NeedsThread`` between two rows once these seconds have elapsed."""
     _thread.cancelled = _NEVER
     _thread.is_brief = True
@@ -128,7 +125,7 @@ def raise_if_cancelled() -> None:
     _thread.slice_began_s = time.perf_counter()
 
 
-def until_cancelled(rows: Iterable[T]) -> Iterator[T]:
+def until_cancelled[T](rows: Iterable[T]) -> Iterator[T]:
     """Yield the rows, and call ``raise_if_cancelled`` between them."""
     check_at_s = 0.0
     for row in rows:

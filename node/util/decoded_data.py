@@ -1,11 +1,7 @@
 """Reads decoded JSON as a model, with errors for people."""
 
-from typing import TypeVar
-
 from node.util import validation
 from node.util.validation import DocumentError, DocumentErrors
-
-Model = TypeVar("Model")
 
 ERRORS_LISTED_MAX = 50
 _ERROR_CHARACTERS_MAX = 1_000
@@ -29,7 +25,7 @@ class InvalidData(Exception):
         self.errors = errors[:ERRORS_LISTED_MAX]
 
 
-def read_decoded(model: type[Model], data: object) -> Model:
+def read_decoded[Model](model: type[Model], data: object) -> Model:
     """Read decoded JSON as this model. Raises ``InvalidData`` with the JSON pointer of each error."""
     faults = DocumentErrors()
     made = validation.read(model, data, faults)

@@ -6,7 +6,6 @@ must fail as a whole, because a missing item would count as deleted.
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
 
 import structlog
 
@@ -15,8 +14,6 @@ from node.util.text import and_more
 
 logger = structlog.get_logger()
 
-T = TypeVar("T")
-R = TypeVar("R")
 _PARTS_NAMED = 3
 
 
@@ -39,7 +36,9 @@ class Failures:
         except Exception as error:
             self._note(part, error)
 
-    def build_rows(self, items: Iterable[T], build: Callable[[T], R], name_of: Callable[[T], str]) -> list[R]:
+    def build_rows[T, R](
+        self, items: Iterable[T], build: Callable[[T], R], name_of: Callable[[T], str]
+    ) -> list[R]:
         """Return the rows that can be built. For long lists, this is cheaper than ``isolate``."""
         rows = []
         for item in items:

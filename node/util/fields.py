@@ -311,7 +311,7 @@ def _split(annotation: Any) -> tuple[Any, tuple[Any, ...]]:
     return kind, tuple(marks)
 
 
-def _find_mark(annotation: Any, mark_type: type[validation.M]) -> validation.M | None:
+def _find_mark[M](annotation: Any, mark_type: type[M]) -> M | None:
     _, marks = _split(annotation)
     return next((mark for mark in marks if isinstance(mark, mark_type)), None)
 

@@ -245,7 +245,7 @@ def _is_journald(environ: Mapping[str, str] = os.environ) -> bool:
     """Return whether standard error goes to journald: then ``JOURNAL_STREAM`` has its device and inode."""
     try:
         stderr = os.fstat(sys.stderr.fileno())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return environ.get("JOURNAL_STREAM") == f"{stderr.st_dev}:{stderr.st_ino}"
 

@@ -9,12 +9,9 @@ import time
 from collections.abc import Callable, Coroutine, Generator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import ContextVar, copy_context
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from node.util.token_bucket import TokenBucket
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 _ACCOUNTS_MIN = 1_000
 
@@ -93,7 +90,7 @@ def start_charging(account: TimeAccount) -> None:
     _call.began_s = time.thread_time()
 
 
-def call_charged(work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+def call_charged[**P, T](work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
     """Return the result of a call, and charge its time to the account that is current when it ends."""
     # Read this clock only when needed. It is a system call, in which a busy kernel often suspends the thread while it
     # has the interpreter lock.
@@ -139,5 +136,5 @@ class _ChargedCoroutine(Coroutine[Any, Any, Any]):
 
 
 class _ChargedThreads(ThreadPoolExecutor):
-    def submit(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+    def submit[**P, T](self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         return super().submit(copy_context().run, lambda: call_charged(work, *args, **kwargs))

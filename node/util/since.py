@@ -16,11 +16,9 @@ from dataclasses import dataclass
 from functools import cache, reduce
 from operator import or_
 from types import GenericAlias, UnionType
-from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin
+from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
 import msgspec
-
-T = TypeVar("T")
 
 FORMAT_MAX = 255
 """The highest format: it must fit the first byte of an entry."""
@@ -154,7 +152,7 @@ def needed_format(struct: msgspec.Struct) -> int:
     return min(needed, FORMAT_MAX)
 
 
-def decode_in_format(data: bytes | msgspec.Raw, hint: type[T], format_: int) -> T:
+def decode_in_format[T](data: bytes | msgspec.Raw, hint: type[T], format_: int) -> T:
     """Decode msgpack as the version of this format does. Raises what ``msgspec.msgpack.decode`` raises."""
     with _building:
         older = type_in_format(hint, format_)

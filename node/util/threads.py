@@ -21,11 +21,8 @@ from functools import partial
 from itertools import groupby
 from operator import itemgetter
 from queue import SimpleQueue
-from typing import TypeVar
 
 from node.util.host_lookup import find_addresses
-
-T = TypeVar("T")
 
 ABANDONED_MAX = 8
 """Maximum number of threads for one subject that still run although their callers have given up."""
@@ -66,7 +63,7 @@ def _begin(starting: _thread.LockType, call: Callable[[], object]) -> None:
     call()
 
 
-async def run_in_own_thread(
+async def run_in_own_thread[T](
     subject: object, call: Callable[[], T], discard: Callable[[T], object] = lambda _: None
 ) -> T:
     """Return the result of a call that runs at once, in a new thread.
@@ -104,7 +101,7 @@ async def run_in_own_thread(
         raise
 
 
-async def run_in_own_loop(subject: object, call: Callable[[], Awaitable[T]]) -> T:
+async def run_in_own_loop[T](subject: object, call: Callable[[], Awaitable[T]]) -> T:
     """Run a coroutine in its own thread and event loop, and return its result.
 
     This is for coroutines that compute for a long time between their awaits. If the caller is cancelled, the
@@ -181,7 +178,7 @@ class WriteQueue:
                 self._has_thread = True  # first, in case the garbage collector logs meanwhile
                 try:
                     start_thread(self._run)
-                except (RuntimeError, MemoryError):  # the next message tries again
+                except RuntimeError, MemoryError:  # the next message tries again
                     self._has_thread = False
 
     def blocked_s(self) -> float:

@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from types import NoneType, UnionType
-from typing import Annotated, Any, Literal, NamedTuple, TypeVar, Union, get_args, get_origin
+from typing import Annotated, Any, Literal, NamedTuple, Union, get_args, get_origin
 
 import msgspec
 
@@ -151,12 +151,11 @@ class DocumentErrors(list[DocumentError]):
 Reader = Callable[[Any, Path, DocumentErrors], Any]
 Readers = Mapping[type, Reader]
 """The readers of one annotation by the type of the written value; ``object`` stands for any type."""
-M = TypeVar("M")
 INVALID: Any = object()
 """What a reader returns for a value that it has reported; None is a valid value."""
 
 
-def read(model: type[M], value: object, faults: DocumentErrors) -> M | None:
+def read[M](model: type[M], value: object, faults: DocumentErrors) -> M | None:
     """Return the value as this model, or None if errors prevent building it.
 
     Invalid optional keys get their defaults.

@@ -35,7 +35,7 @@ def read_installed_version() -> str:
         project = tomli.loads(_PROJECT_FILE.read_text(encoding="utf-8"))["project"]
         if project["name"] == "quorumdns":
             return str(project["version"])
-    except (OSError, KeyError, ValueError):
+    except OSError, KeyError, ValueError:
         pass
     try:
         return importlib.metadata.version("quorumdns")

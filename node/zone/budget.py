@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterable, Iterator, Sized
 from contextvars import ContextVar
 from itertools import islice
 from math import inf
-from typing import Self, TypeVar
+from typing import Self
 
 LIMITED_STEPS_MAX = 200_000
 """Maximum steps for an entry of a client with limited rights."""
@@ -32,9 +32,6 @@ CHECKPOINT_STEPS = 3_000
 """Steps between two calls of a budget's ``checkpoint``. They are enough for a new name in a signed zone."""
 _SCANNED_PER_STEP = 4
 _ITEMS_PER_PAUSE = 1_000
-
-_Item = TypeVar("_Item")
-_Items = TypeVar("_Items", bound=Sized)
 
 
 class OverBudget(Exception):
@@ -125,13 +122,13 @@ def try_charge(steps: int) -> bool:
     return True
 
 
-def charge_for_loop(items: _Items, steps_each: int = 0) -> _Items:
+def charge_for_loop[Items: Sized](items: Items, steps_each: int = 0) -> Items:
     """Charge for a loop over the items, and return them. Raises ``OverBudget``."""
     charge(len(items) * steps_each + len(items) // _SCANNED_PER_STEP)
     return items
 
 
-def with_pauses(items: Iterable[_Item], pause: Callable[[], None]) -> Iterator[_Item]:
+def with_pauses[Item](items: Iterable[Item], pause: Callable[[], None]) -> Iterator[Item]:
     """Yield the items, and call ``pause`` after every thousand of them.
 
     This is for long work that has no budget, but must give other work a chance to run.

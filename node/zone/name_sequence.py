@@ -9,14 +9,13 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import islice
 from operator import attrgetter
-from typing import ClassVar, Generic, Self, TypeVar
+from typing import ClassVar, Self
 
 import msgspec
 
 from node.zone.budget import charge
 from node.zone.name import Name, sort_key
 
-T = TypeVar("T")
 SortKey = tuple[bytes, ...]
 _cached_key = lru_cache(maxsize=2048)(sort_key)
 """A cached sort key, because searches compare with the same names repeatedly."""
@@ -27,14 +26,14 @@ def _charge_searches(names: Collection[Name]) -> None:
     charge(20 * len(names) + sum(map(len, names)) // 4)
 
 
-class Block(msgspec.Struct, Generic[T], frozen=True, gc=False):
+class Block[T](msgspec.Struct, frozen=True, gc=False):
     """Some names in order; a subclass of ``SortedNames`` decides how ``content`` holds them."""
 
     first_key: SortKey
     content: T
 
 
-class SortedNames(ABC, Generic[T]):
+class SortedNames[T](ABC):
     """Sorted names without duplicates. They form a ring, as NSEC records do: the first one follows the last one."""
 
     __slots__ = ("_blocks", "_count")

@@ -64,7 +64,7 @@ def count_listed_types(type_: int, rdata: bytes) -> int:
         while position < len(rdata):
             start, position = position + 2, position + 2 + rdata[position + 1]
             count += int.from_bytes(rdata[start:position], "big").bit_count()
-    except (IndexError, Malformed):
+    except IndexError, Malformed:
         return 0
     return count
 

@@ -9,7 +9,7 @@ from hashlib import blake2b
 from heapq import merge
 from itertools import chain, islice, takewhile
 from operator import attrgetter
-from typing import Any, Final, TypeVar, overload
+from typing import Any, Final, overload
 
 import msgspec
 from immutables import Map
@@ -23,13 +23,11 @@ from node.zone.name_sequence import NameSequence
 from node.zone.name_tree import NO_NODE, NO_NSEC3, NameNode, Nodes, Nsec3Tree, TreeEditor, split_trees
 from node.zone.rrset import ALIAS, CNAME, GENERATED_TYPES, MX, NS, NSEC, RRSIG, SOA, SRV, RRset, unserved_bytes
 
-T = TypeVar("T")
-
 BLOCK: Final = 32
 """Number of elements in a block of a history: about the square root of the longest one."""
 
 
-class SharedHistory(Sequence[T]):
+class SharedHistory[T](Sequence[T]):
     """A sequence like a tuple that shares its elements with the next version.
 
     Appending to a tuple copies all of it. This one has blocks, and copies at most two of them. Slices are tuples.

@@ -75,7 +75,7 @@ def read_identity(certificate: x509.Certificate) -> NodeIdentity:
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         uris = names.get_values_for_type(x509.UniformResourceIdentifier)
-    except (x509.ExtensionNotFound, ValueError):
+    except x509.ExtensionNotFound, ValueError:
         raise ValueError("it has no alternative name") from None
     identities = [identity for identity in map(_parse, uris) if identity is not None]
     if len(identities) != 1:
@@ -87,7 +87,7 @@ def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> 
     """Return whether the CA's key signed the certificate; does not check its dates."""
     try:
         certificate.verify_directly_issued_by(authority)
-    except (ValueError, TypeError, InvalidSignature):
+    except ValueError, TypeError, InvalidSignature:
         return False
     return True
 

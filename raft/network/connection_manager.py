@@ -59,7 +59,7 @@ class Listener:
                 return
             try:
                 accepted, address = self._socket.accept()
-            except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+            except BlockingIOError, InterruptedError, ConnectionAbortedError:
                 return
             except OSError:  # no file descriptor or memory is left: try again later
                 self._loop.remove_reader(self._socket)

@@ -157,7 +157,7 @@ class Peer:
         try:
             async with asyncio.timeout(DIAL_MAX_S):  # wait_for may lose a cancellation (CPython issue 86296)
                 connection = await self._dial(self.node.id, ip_address, self._port)
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             return False
         await self._wait(lambda: connection.closed or self.current is not None)
         return True

@@ -231,7 +231,7 @@ def _attacking(
                     while True:
                         await connection.request(attack.method, attack.path, body)
                         outcomes[attack.title, True] += 1
-                except (RequestFailed, OSError, asyncio.IncompleteReadError):
+                except RequestFailed, OSError, asyncio.IncompleteReadError:
                     outcomes[attack.title, False] += 1
             await asyncio.sleep(_RETRY_S)
 

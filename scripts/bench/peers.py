@@ -19,7 +19,6 @@ from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
 from statistics import median
-from typing import TypeVar
 
 from raft.storage.compaction import QUIET_S
 from scripts.bench.raft import number_text, show_environment
@@ -29,7 +28,6 @@ from scripts.bench.support.raft_cluster import BenchmarkCluster
 from scripts.bench.support.raft_etcd import Etcd
 from scripts.bench.support.raft_quorumdns import OursHttp
 
-T = TypeVar("T")
 ROWS = ("updates", "writes", "streams", "idle", "names", "zones")
 _TITLES = {"bind": "BIND", "nsd": "NSD"}
 _ASK_EVERY_S = 0.005
@@ -47,7 +45,7 @@ class Bench:
         self._growth: list[str] = []
         self._waits: list[str] = []
 
-    def _turns(self, *systems: T) -> Iterator[T]:
+    def _turns[T](self, *systems: T) -> Iterator[T]:
         for number in range(self._rounds):
             yield from reversed(systems) if number % 2 else systems
 

@@ -1,14 +1,12 @@
 """The marks of later formats: which format a value needs, and how an older format reads it."""
 
-from typing import Annotated, Any, ClassVar, Generic, Literal, TypeVar
+from typing import Annotated, Any, ClassVar, Literal
 
 import msgspec
 import pytest
 
 from node.util.fields import Key
 from node.util.since import ContentFormat, Since, decode_in_format, needed_format
-
-T = TypeVar("T")
 
 
 class Base(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -35,7 +33,7 @@ class Script(Base, frozen=True, tag="script"):
     since_format: ClassVar[int] = 2
 
 
-class Row(Base, Generic[T], frozen=True):
+class Row[T](Base, frozen=True):
     spec: T
     format: ContentFormat = 1
 

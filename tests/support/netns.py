@@ -8,12 +8,9 @@ import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TypeVar
 
 CLONE_NEWNET = 0x40000000
 PREFIX = "10.99"
-
-T = TypeVar("T")
 
 
 def namespace_problem() -> str | None:
@@ -144,7 +141,7 @@ class Lab:
         """Return the command that runs a program on a machine."""
         return ["ip", "netns", "exec", self.namespace(number), *words]
 
-    def inside(self, act: Callable[[], T], namespace: str | None = None) -> T:
+    def inside[T](self, act: Callable[[], T], namespace: str | None = None) -> T:
         """Call a function with this thread in the router's namespace."""
         with self.entered(namespace):
             return act()

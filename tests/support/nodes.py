@@ -339,7 +339,7 @@ def _query(address: str, port: int, name: str, type_: str) -> dns.message.Messag
     query = dns.message.make_query(name, type_)
     try:
         return dns.query.udp(query, address, timeout=3, port=port)
-    except (OSError, dns.exception.DNSException):
+    except OSError, dns.exception.DNSException:
         return None
 
 

@@ -180,7 +180,7 @@ class TenantCluster(FakeCluster):
         access = _ACCESS.in_zone(_TSIG_KEY, zone.name, self.state.zones)
         try:
             update = read_update(message.to_wire(max_size=65_535), zone, access, _TSIG_KEY)
-        except (BadUpdate, dns.exception.TooBig):
+        except BadUpdate, dns.exception.TooBig:
             return False
         return isinstance(self.do(update.command, f"tsig:{format_name(_TSIG_KEY)}"), Accepted)
 

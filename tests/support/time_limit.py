@@ -58,7 +58,7 @@ def pytest_timeout_set_timer(item: pytest.Item, settings: pytest_timeout.Setting
 
 
 @pytest.hookimpl(wrapper=True)
-def _limit_phase(item: pytest.Item) -> Generator[None, None, None]:
+def _limit_phase(item: pytest.Item) -> Generator[None]:
     """Run the timer during the setup, call or teardown of a test. Between them, an exception would end pytest."""
     limit = item.stash.get(_LIMIT, None)
     if limit is None:

@@ -58,7 +58,7 @@ class Client:
             self._connection.request(method, path, text, {**HEADERS, **headers})
             response = self._connection.getresponse()
             answer = json.loads(response.read())
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             self.close()
             return "outcome_unknown", None
         if response.will_close:

@@ -5,7 +5,7 @@ Lists refuse unknown parameters: a misspelled filter would otherwise return ever
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, TypeVar, get_args, get_type_hints
+from typing import Any, get_args, get_type_hints
 
 from msgspec import Struct
 
@@ -84,7 +84,6 @@ def asks_leader(request: Request) -> bool:
     return request.query.get("consistency") == "leader" or request.query.get("quorum") == "true"
 
 
-T = TypeVar("T")
 Row = Mapping[str, Any]
 
 
@@ -164,7 +163,7 @@ def read_name_pattern(request: Request) -> str:
     return read_pattern(text)
 
 
-def filter_by_name(request: Request, items: Iterable[T], name_of: Callable[[T], str]) -> list[T]:
+def filter_by_name[T](request: Request, items: Iterable[T], name_of: Callable[[T], str]) -> list[T]:
     """Return the items whose name, without the final dot, fits ``name``. Raises ``Problem``."""
     text = read_name_pattern(request).removesuffix(".")
     pattern = Glob(text)

@@ -7,7 +7,7 @@ the command is applied; here it is only read.
 import codecs
 import re
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -28,10 +28,7 @@ class Body(validation.Model, msgspec.Struct, forbid_unknown_fields=True):
         raise_if_cancelled()
 
 
-Model = TypeVar("Model")
-
-
-def read_model(model: type[Model], request: Request) -> Model:
+def read_model[Model](model: type[Model], request: Request) -> Model:
     """Read the body as this model, or list of models. Raises ``Problem`` with all errors and their JSON pointers."""
     return read_data(model, _read_json(request.body))
 

@@ -87,7 +87,7 @@ def peer_user(connection: socket.socket) -> str | None:
 def _user_name(user: int) -> str:
     try:
         return pwd.getpwuid(user).pw_name
-    except (KeyError, OverflowError):
+    except KeyError, OverflowError:
         return str(user)
 
 

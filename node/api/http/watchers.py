@@ -193,7 +193,7 @@ class Watchers:
             watch.mark(before.index)
 
     def _find_concerned(self, before: State, state: State, changed: Changed | None) -> set[StateWatch]:
-        if changed is None or any(map(is_not, _COMMON_TABLES(before), _COMMON_TABLES(state))):
+        if changed is None or any(map(is_not, _COMMON_TABLES(before), _COMMON_TABLES(state), strict=True)):
             return self._watches
         concerned = set(self._groups.get(None, ()))
         if watched_names := [group[1] for group in self._groups if group is not None]:

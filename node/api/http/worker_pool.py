@@ -1,13 +1,10 @@
 """Limits the number of requests of a kind that wait for a few threads, such as those that check passwords."""
 
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from node.api.http.holding import take_or_refuse
 from node.api.http.worker_threads import JobQueue, WorkerThreads, wait_forever
 from node.util.capacity import Capacity, Holder
-
-T = TypeVar("T")
 
 
 class WorkerPool:
@@ -19,7 +16,7 @@ class WorkerPool:
         self._threads = WorkerThreads(threads)
         self._queue = JobQueue(what, threads)
 
-    async def run(
+    async def run[T](
         self,
         work: Callable[[], T],
         holder: Holder,

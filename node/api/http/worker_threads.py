@@ -12,15 +12,13 @@ from collections.abc import Awaitable, Callable, Hashable
 from contextvars import copy_context
 from functools import partial
 from queue import SimpleQueue
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from node.api.http.problem_details import Problem
 from node.util.cancellation import WORK_S_MAX, RequestCancelled, TimeLimitExceeded, start_work
 from node.util.processor_time import TimeAccount, call_charged
 from node.util.text import format_seconds
 from node.util.threads import start_thread
-
-T = TypeVar("T")
 
 QUICK_S = 0.003
 """Maximum seconds that the event loop blocks while waiting for a job.
@@ -128,7 +126,7 @@ class WorkerThreads:
         self._timer: asyncio.TimerHandle | None = None
         self._closed = False
 
-    async def run(
+    async def run[T](
         self,
         work: Callable[[], T],
         queue: JobQueue,

@@ -55,7 +55,7 @@ async def renew_certificate(context: ApiContext, request: Request) -> Response:
     try:
         authority = load_authority(settings.raft.authority, settings.ca_key)
         revoked = read_revoked(settings.raft.revoked) if settings.raft.revoked else frozenset()
-    except (CertificateError, RaftError):
+    except CertificateError, RaftError:
         raise Problem("conflict", "this node cannot use the files of the CA", "qdns status") from None
     status = context.cluster.status()
     try:

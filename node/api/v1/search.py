@@ -8,7 +8,6 @@ import ipaddress
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import chain, islice, starmap
-from typing import TypeVar
 
 from starlette.responses import Response
 
@@ -70,7 +69,6 @@ _ADDRESS = re.compile(r"(?<![0-9a-f])[0-9a-f]*[.:][0-9a-f.:]+(?:/[0-9]{1,3})?")
 A match can begin only at the start of a run of digits. Otherwise searching a long record would take minutes,
 during which no other thread could run.
 """
-T = TypeVar("T")
 
 
 class SearchQuery:
@@ -175,7 +173,7 @@ def _address_prefix(network: Network) -> str:
     return ".".join(str(network.network_address).split(".")[: network.prefixlen // 8])
 
 
-def _take(words: list[str], read: Callable[[str], T | None]) -> tuple[T | None, list[str]]:
+def _take[T](words: list[str], read: Callable[[str], T | None]) -> tuple[T | None, list[str]]:
     """Return the value of the first word that can be parsed, and the remaining words."""
     for position, word in enumerate(words):
         value = read(word)

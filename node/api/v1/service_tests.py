@@ -160,7 +160,7 @@ async def get_trial_run(context: ApiContext, request: Request) -> Response:
     answer = await context.peers.ask_node(origin, "/v1/trial?" + urlencode({"id": request.query.get("id", "")}))
     try:
         trial = msgspec.json.decode((answer.row or {}).get("trial", ""), type=Trial)
-    except (msgspec.DecodeError, TypeError):
+    except msgspec.DecodeError, TypeError:
         return json_response(
             NodeOutcomes(context.node, [], f"it cannot get the test from {origin}: {answer.error}")
         )

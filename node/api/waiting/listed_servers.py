@@ -51,6 +51,6 @@ async def _serves(address: ListenAddress, rrset: RRset) -> bool | None:
     try:
         response = await send_encoded((address.host, address.port), query, rrset.name, rrset.type, ANSWER_S)
         served = {record.rdata for record in response.read_answer()}
-    except (OSError, BadResponse):
+    except OSError, BadResponse:
         return None
     return served.issuperset(rrset.rdatas) if response.is_authoritative else None

@@ -409,7 +409,7 @@ def _create_first_node(
             installation.start()
             installation.wait_ready(machine.name)
             tokens = [create_join_token(installation.client(machine.name), {})[0] for _ in range(_FIRST_TOKENS)]
-        except (Failure, KeyboardInterrupt):
+        except Failure, KeyboardInterrupt:
             if new_paths:  # the node of an earlier attempt may have been in use since
                 note_unused(installation.directory)
                 installation.remove(machine.name, new_paths)

@@ -137,7 +137,7 @@ class ContactVoter:
             raise Failure(
                 f"cannot join through {self.address}: {error}", ExitCode.UNREACHABLE, hint=hint
             ) from None
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise self._not_a_node() from None
         if not isinstance(value, dict) or not (response.ok or "detail" in value):
             raise self._not_a_node()
@@ -237,7 +237,7 @@ def _has_written_files(installation: Installation, token: JoinTokenText) -> bool
     """Return whether an earlier run of this join has written the configuration, which comes last."""
     try:
         text = installation.config_path.read_text()
-    except (OSError, UnicodeDecodeError):
+    except OSError, UnicodeDecodeError:
         return False
     return _token_line(token) in text or (installation.directory / ATTEMPT_NAME).exists()
 
@@ -307,7 +307,7 @@ def _join(
         if not options.no_start:
             installation.start()
             installation.wait_ready(machine.name)
-    except (Failure, KeyboardInterrupt):
+    except Failure, KeyboardInterrupt:
         write_stderr(_cancel(installation, voter, token, machine.name, written))
         raise
     return machine.name

@@ -266,7 +266,7 @@ def _query_node(
         try:
             server = dns_server(session, node)
             return row | send_query(server, name, type_, session.timeout_s, tcp=tcp, client=client)
-        except (ValueError, OverflowError):  # a replica reports any address that it likes
+        except ValueError, OverflowError:  # a replica reports any address that it likes
             error = "its DNS address is not valid"
     elif node.error:
         error = node.error

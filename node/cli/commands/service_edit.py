@@ -192,7 +192,7 @@ def edit(session: Session, fqdn: str) -> None:
     draft = EditedFile(write_text(edited.before, edited.comments()))
     try:
         reply = _edit(draft, editor, edited, is_terminal=is_terminal)
-    except (DryRunResult, RefusedDryRun):
+    except DryRunResult, RefusedDryRun:
         draft.remove()
         raise
     except Failure as failure:

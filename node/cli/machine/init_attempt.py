@@ -84,7 +84,7 @@ def note_unused(directory: Path) -> None:
 def _read(path: Path) -> InitAttempt | None:
     try:
         return msgspec.json.decode(path.read_bytes(), type=InitAttempt)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None
 
 

@@ -346,7 +346,7 @@ class Installation:
                     self._give_to_service(path)
             # The configuration comes last: a node that has one can start.
             write_new({self.config_path: files[self.config_path]})
-        except (Failure, KeyboardInterrupt):
+        except Failure, KeyboardInterrupt:
             remove_files(reversed(others), self.directory)
             raise
 

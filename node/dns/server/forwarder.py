@@ -64,7 +64,7 @@ class Forwarder:
                 if answer is not None and is_stream and is_truncated(answer):
                     return await _query_tcp(server, query, id_)
                 return answer
-        except (TimeoutError, OSError, asyncio.IncompleteReadError):
+        except TimeoutError, OSError, asyncio.IncompleteReadError:
             return None
 
 

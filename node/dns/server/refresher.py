@@ -266,7 +266,7 @@ class Refresher:
             try:
                 await self._write_confirmations([name])  # the zone expires counted from there
                 await self._write(replace(result, staged=import_id, problem=str(error) or type(error).__name__))
-            except (TransferFailed, _NotCommitted):
+            except TransferFailed, _NotCommitted:
                 return False
         return True
 

@@ -27,7 +27,7 @@ _SWEEP_S = 1.0
 _LATER_MAX = 32
 """Reading stops while a connection has this number of pending responses."""
 
-Messages = Generator[bytes, None, None]
+Messages = Generator[bytes]
 Answer = Callable[[bytes, str, "Transport"], bytes | Awaitable[bytes | None] | Messages | None]
 """Returns the response to a message from an IP address: at once, later, as many messages, or None."""
 AnswerPrepared = Callable[[bytearray, bytes, "Transport"], tuple[int, bytes]]

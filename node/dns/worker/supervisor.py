@@ -277,7 +277,7 @@ class Supervisor:
         try:
             hello = ipc.read_fields(message) if message[:1] == ipc.HELLO else {}
             slot = self._slot_for(link, hello, fds)
-        except (ValueError, KeyError, TypeError, OSError):
+        except ValueError, KeyError, TypeError, OSError:
             slot = None
         if slot is None:
             return False

@@ -172,7 +172,7 @@ def _require_rdata(check: Check, response: ReceivedResponse) -> None:
         for rdata in received:
             if rdata != expected:  # that one is valid, and parsing is slow
                 rdata_from_wire(type_, rdata, 0, len(rdata))
-    except (BadResponse, BadRdata):
+    except BadResponse, BadRdata:
         raise ProbeFailed("answer cannot be read") from None
     if lowercase_names(type_, expected) in comparable_rdatas(type_, received):
         return

@@ -129,7 +129,7 @@ class HttpReader:
         )
         try:
             self._parser.feed_data(head)
-        except (httptools.HttpParserUpgrade, httptools.HttpParserError):
+        except httptools.HttpParserUpgrade, httptools.HttpParserError:
             # For status 101, httptools raises either of them, depending on the field Upgrade. The status is enough.
             return bool(self._parser.get_status_code() == 101)
         return True

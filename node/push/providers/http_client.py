@@ -215,7 +215,7 @@ class HttpApi:
         raw = response.content
         try:
             data = self.parse(raw) if raw.strip() else None
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             data = raw[:_MESSAGE_CHARACTERS_MAX].decode(errors="replace")
         return self.status_of(response.status_code, data), data
 
@@ -293,7 +293,7 @@ def retry_after_s(headers: Mapping[str, str]) -> float:
     elif value:
         try:
             wait_s = email.utils.parsedate_to_datetime(value).timestamp() - time.time()
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             wait_s = 0.0
     elif headers.get("RateLimit-Remaining") == "0" and headers.get("RateLimit-Reset", "").isdecimal():
         wait_s = float(headers["RateLimit-Reset"]) - time.time()

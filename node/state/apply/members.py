@@ -44,7 +44,7 @@ def decode_note(data: bytes, format_: int = FORMAT) -> MemberNote:
     try:
         stable_msgpack.require_shallow(data)
         return decode_as(data, MemberNote, format_) if data else MemberNote()
-    except (msgspec.DecodeError, ValueError):
+    except msgspec.DecodeError, ValueError:
         return MemberNote()
 
 

@@ -14,8 +14,6 @@ import msgspec
 from node.zone.budget import charge
 from node.zone.name import Name
 
-F = TypeVar("F", bound=Callable[..., Any])
-
 TEXT_CHARACTERS_MAX = 2_048
 LIST_ITEMS_MAX = 10_000
 
@@ -96,7 +94,7 @@ HANDLERS: dict[type[BaseCommand], Callable[..., Any]] = {}
 """The function of each command. It takes the ``Draft`` and the command, and returns the ``Result``."""
 
 
-def applies(*commands: type[BaseCommand]) -> Callable[[F], F]:
+def applies[F: Callable[..., Any]](*commands: type[BaseCommand]) -> Callable[[F], F]:
     """Return a decorator for the function that applies these commands."""
 
     def register(handler: F) -> F:

@@ -249,7 +249,7 @@ def is_signature(algorithm: int, public: bytes, signature: bytes, data: bytes) -
             ed25519.Ed25519PublicKey.from_public_bytes(public).verify(signature, data)
         else:
             ed448.Ed448PublicKey.from_public_bytes(public).verify(signature, data)
-    except (InvalidSignature, UnsupportedAlgorithm, ValueError):
+    except InvalidSignature, UnsupportedAlgorithm, ValueError:
         return False
     return True
 

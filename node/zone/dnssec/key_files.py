@@ -66,7 +66,7 @@ def _read_pem(text: str) -> PrivateKey:
         private = _read_gnutls(text) or serialization.load_pem_private_key(
             text.encode(), None, unsafe_skip_rsa_key_validation=True
         )
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         raise BadKey("it is not a private key in PEM without a password") from None
     if isinstance(private, rsa.RSAPrivateKey):
         numbers = private.private_numbers()
@@ -118,7 +118,7 @@ def _read_fields(text: str) -> PrivateKeyFile:
 def _field(fields: dict[str, str], name: str) -> bytes:
     try:
         return base64.b64decode(fields[name], validate=True)
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise BadKey(f"its {name} is damaged") from None
 
 
@@ -148,7 +148,7 @@ def read_dnskey(text: str, zone: Name) -> bytes:
     try:
         head = int(flags).to_bytes(2, "big") + bytes((3, int(algorithm)))
         return head + base64.b64decode("".join(public.split()), validate=True)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise BadKey("the DNSKEY record of the public file is damaged") from None
 
 

@@ -192,7 +192,7 @@ class Keyring:
         data = encrypted[_ID_BYTES + len(_NONCE) :]
         try:
             return self._secret_cipher(secret_id, purpose).decrypt(nonce, data, None)
-        except (InvalidTag, ValueError):  # ValueError: the nonce is too short
+        except InvalidTag, ValueError:  # ValueError: the nonce is too short
             raise CannotDecrypt("it was encrypted for something else") from None
 
     def _secret_cipher(self, secret_id: str, purpose: bytes) -> ChaCha20Poly1305:
@@ -236,7 +236,7 @@ class Keyring:
             secret = cipher.decrypt(_NONCE, key.encrypted[_ID_BYTES:], None)
             # Only a node can have encrypted it, and that node has checked it.
             private = decode_private(key.algorithm, secret, key.public)
-        except (InvalidTag, ValueError):
+        except InvalidTag, ValueError:
             raise BadKey("the key was not made for this zone") from None
         if encode_public(private) != key.public:
             raise BadKey("the private key does not match the public key")
@@ -301,7 +301,7 @@ def _library_problem() -> str:
     """Return why this installation cannot sign, or an empty text: all nodes must make the same bytes."""
     try:
         signature = sign_function(P256, decode_private(P256, _EXAMPLE_KEY.to_bytes(32)))(b"sample")
-    except (UnsupportedAlgorithm, TypeError):
+    except UnsupportedAlgorithm, TypeError:
         signature = b""
     if signature != _EXAMPLE_SIGNATURE:
         return "its OpenSSL cannot make deterministic signatures; version 3.2 or later is needed"
@@ -318,6 +318,6 @@ def _checked_sign_function(algorithm: int, private: PrivateKey) -> Sign:
     sign = sign_function(algorithm, private)
     try:
         sign(b"")
-    except (UnsupportedAlgorithm, ValueError):
+    except UnsupportedAlgorithm, ValueError:
         raise CannotSign(f"its OpenSSL does not sign with {BY_NUMBER[algorithm].mnemonic}") from None
     return sign

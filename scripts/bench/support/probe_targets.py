@@ -40,7 +40,7 @@ async def serve_https(port: int, certificate: str) -> None:
         try:
             await reader.readuntil(b"\r\n\r\n")
             writer.write(ANSWER)
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             pass
         writer.close()
 

@@ -94,7 +94,7 @@ class Etcd(BenchmarkCluster):
             answer = await client.request("POST", "/v3/maintenance/status", b"{}")
             document: dict[str, Any] = json.loads(answer)
             return document
-        except (OSError, http_client.RequestFailed):
+        except OSError, http_client.RequestFailed:
             return None
         finally:
             client.close()
@@ -130,7 +130,7 @@ class Etcd(BenchmarkCluster):
         while time.monotonic() < until_s:
             try:
                 await client.request("GET", "/health", b"")
-            except (OSError, http_client.RequestFailed):
+            except OSError, http_client.RequestFailed:
                 client.close()
                 client = http_client.HttpConnection("127.0.0.1", self.ports[number])
                 await asyncio.sleep(0.01)

@@ -259,7 +259,7 @@ class OursHttp(BenchmarkCluster):
         try:
             document: dict[str, Any] = json.loads(await client.request("GET", path, b""))
             return document
-        except (OSError, http_client.RequestFailed):
+        except OSError, http_client.RequestFailed:
             return None
         finally:
             client.close()

@@ -79,7 +79,7 @@ async def resolve(name: str, cache: tuple[str, int]) -> list[str]:
     """Return the IPv4 addresses of a name in the order of the answer; none after an error."""
     try:
         response = await dns.asyncquery.udp(dns.message.make_query(name, "A"), cache[0], 5, cache[1])
-    except (OSError, dns.exception.DNSException):
+    except OSError, dns.exception.DNSException:
         return []
     return [rdata.to_text() for rrset in response.answer if rrset.rdtype == dns.rdatatype.A for rdata in rrset]
 

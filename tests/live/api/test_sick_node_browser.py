@@ -56,7 +56,7 @@ def cut_link(cluster: LoadedCluster, page: Any) -> bool:
         try:
             assert not has_new_leader()
             expect_banner_and_refusal(page, behind, reason, reason)
-        except (AssertionError, sync_api.TimeoutError):
+        except AssertionError, sync_api.TimeoutError:
             if has_new_leader():
                 return False
             raise

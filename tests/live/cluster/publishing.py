@@ -195,7 +195,7 @@ def answer(server: NameServer, name: str, type_: str = "A") -> list[str] | None:
     """Return the rdatas of a response, or None without a response."""
     try:
         return server.ask(name, type_, timeout_s=0.3)
-    except (dns.exception.DNSException, OSError):
+    except dns.exception.DNSException, OSError:
         return None
 
 

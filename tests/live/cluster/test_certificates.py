@@ -128,7 +128,7 @@ class TlsCluster:
         query = dns.message.make_query(owner, "A")
         try:
             answer = dns.query.udp(query, self.address(name), timeout=1, port=9000)
-        except (OSError, dns.exception.DNSException):
+        except OSError, dns.exception.DNSException:
             return []
         return sorted(rdata.to_text() for rrset in answer.answer for rdata in rrset)
 

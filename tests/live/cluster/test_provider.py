@@ -81,7 +81,7 @@ def _nodes(tmp_path: Path) -> Iterator[Nodes]:
 def provider_gives(address: str) -> bool:
     try:
         response = dns.query.udp(dns.message.make_query("www.shop.zz", "A"), PROVIDER, timeout=1)
-    except (dns.exception.Timeout, OSError):
+    except dns.exception.Timeout, OSError:
         return False
     return [str(rdata) for rrset in response.answer for rdata in rrset] == [address]
 

@@ -54,7 +54,7 @@ def answer(cluster: LocalCluster, name: str, *, tcp: bool = False) -> str:
     send = dns.query.tcp if tcp else dns.query.udp
     try:
         response = send(dns.message.make_query("www.example.org", "A"), cluster.address(name), 1, 5300)
-    except (OSError, EOFError, dns.exception.Timeout):
+    except OSError, EOFError, dns.exception.Timeout:
         return ""
     return str(response.answer[0][0]) if response.answer else dns.rcode.to_text(response.rcode())
 

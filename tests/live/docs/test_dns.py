@@ -59,7 +59,7 @@ def resolves(address: str, port: int, name: str, expected: str) -> bool:
     try:
         query = dns.message.make_query(name, "A")
         response = dns.query.udp(query, address, port=port, timeout=1)
-    except (OSError, dns.exception.DNSException):
+    except OSError, dns.exception.DNSException:
         return False
     return [expected] == [rdata.to_text() for rrset in response.answer for rdata in rrset]
 

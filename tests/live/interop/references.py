@@ -61,7 +61,7 @@ class ReferenceServer:
                 try:
                     if dns.query.udp(asked, "127.0.0.1", timeout=0.2, port=self.port).answer:
                         break
-                except (OSError, dns.exception.DNSException):
+                except OSError, dns.exception.DNSException:
                     pass
                 with contextlib.suppress(subprocess.TimeoutExpired):
                     self.process.wait(0.05)

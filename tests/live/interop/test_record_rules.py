@@ -104,7 +104,7 @@ def serve_zones(zones: Mapping[Name, Records]) -> Iterator[int]:
 def is_served(server: ReferenceServer, zone: str) -> bool:
     try:
         return bool(dns.query.udp(dns.message.make_query(zone, "SOA"), "127.0.0.1", 0.2, server.port).answer)
-    except (OSError, dns.exception.DNSException):
+    except OSError, dns.exception.DNSException:
         return False
 
 

@@ -36,7 +36,7 @@ def accepted_secrets(node: Process) -> set[str]:
         query.use_tsig(dns.tsig.Key("xfr.", secret))
         try:
             dns.query.udp(query, "127.0.0.1", timeout=10, port=node.port)
-        except (dns.tsig.PeerBadKey, dns.tsig.PeerBadSignature):
+        except dns.tsig.PeerBadKey, dns.tsig.PeerBadSignature:
             continue
         accepted.add(secret)
     return accepted

@@ -64,7 +64,7 @@ def pusher_of(log: Log, secret: str = SECRET, **settings: Any) -> Pusher:
 def answer(server: NameServer) -> list[str] | None:
     try:
         return server.ask("www.example.org", timeout_s=0.2)
-    except (dns.exception.DNSException, OSError):
+    except dns.exception.DNSException, OSError:
         return None
 
 

@@ -123,7 +123,7 @@ class CountedNode:
         least = await self._count(operation)
         while least.lines > limit.lines or least.peak_bytes > limit.peak_bytes:
             assert time.monotonic() < ends_s, f"{operation} grows with {growth}: {least} exceeds {limit}"
-            least = Work(*map(min, least, await self._count(operation)))
+            least = Work(*map(min, least, await self._count(operation), strict=True))
 
     async def _count(self, operation: str) -> Work:
         """Count an operation right after a change, when no result is cached."""

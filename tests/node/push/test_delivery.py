@@ -20,8 +20,8 @@ from node.push.delivery import (
     Suspects,
     deliver,
     plan_of,
-    sentinel,
     sentinel_name,
+    sentinel_rrset,
 )
 from node.push.desired_rrsets import DesiredRRset, Key, ZonePlan
 from node.push.errors import PushError
@@ -266,7 +266,7 @@ def test_conflict_at_the_fence_does_not_count_as_a_refusal(monkeypatch: pytest.M
 
     class OvertakenClient(Client):
         async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
-            self.server.put(sentinel(sentinel_name(zone), 1))
+            self.server.put(sentinel_rrset(sentinel_name(zone), 1))
             await super().replace(zone, replacements)
 
     monkeypatch.setattr(delivery, "REFUSED_MAX", 1)

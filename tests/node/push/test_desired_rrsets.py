@@ -8,7 +8,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from node.health.service import Endpoint
-from node.push.delivery import plan_of, replacement, sentinel, sentinel_name
+from node.push.delivery import plan_of, replacement, sentinel_name, sentinel_rrset
 from node.push.desired_rrsets import (
     DesiredRRset,
     desired_rrsets,
@@ -443,7 +443,7 @@ def test_replacement_keeps_foreign_records(
 
 def test_sentinel_round_trip() -> None:
     name = sentinel_name(ZONE)
-    assert plan_of(sentinel(name, 48_240)) == 48_240
+    assert plan_of(sentinel_rrset(name, 48_240)) == 48_240
     assert plan_of(None) == 0
     assert plan_of(rrset("_quorumdns", "TXT", '"plan=x"', '"something"', '"plan="')) == 0
 

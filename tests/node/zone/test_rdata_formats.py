@@ -44,7 +44,7 @@ RECORDS = (
 def is_read_by_dnspython(type_: int, rdata: bytes) -> bool:
     try:
         dns.rdata.from_wire(1, type_, rdata, 0, len(rdata))  # type: ignore[arg-type]
-    except (dns.exception.DNSException, ValueError):
+    except dns.exception.DNSException, ValueError:
         return False
     return True
 

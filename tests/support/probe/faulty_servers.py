@@ -32,7 +32,7 @@ class FaultyServer:
         self.open += 1
         try:
             await self._rogue(reader, writer)
-        except (OSError, asyncio.IncompleteReadError, asyncio.CancelledError):
+        except OSError, asyncio.IncompleteReadError, asyncio.CancelledError:
             pass  # the probe has gone, or the test has ended
         finally:
             self.open -= 1

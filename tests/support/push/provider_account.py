@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import itertools
 from collections.abc import Callable, Coroutine, Iterator
-from typing import Any, TypeVar
+from typing import Any
 from unittest import mock
 from urllib.parse import parse_qsl, urlsplit
 
@@ -27,7 +27,6 @@ from tests.support.push.memory_target import ZONE, Log, VirtualLoop, service
 from tests.support.push.nodes import PusherNodes
 from tests.support.push.providers import FAKES, Answer, Fake
 
-T = TypeVar("T")
 LATENCY_S = 0.05
 """The time of each request; the provider sees it when half of that has passed."""
 ADDRESSES = ("192.0.2.1", "192.0.2.2")
@@ -53,7 +52,7 @@ class ProviderAccount:
         self.create_loop: Callable[[float], VirtualLoop] = VirtualLoop
         self._now = 1000.0
 
-    def run(self, main: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, main: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine whose clients call the stand-in without sockets and threads."""
         with self._connected(), asyncio.Runner(loop_factory=lambda: self.create_loop(self._now)) as runner:
             try:
@@ -127,7 +126,7 @@ class ProviderAccount:
 
     @contextlib.contextmanager
     def _connected(self) -> Iterator[None]:
-        async def call_here(_subject: object, call: Callable[[], T]) -> T:
+        async def call_here[T](_subject: object, call: Callable[[], T]) -> T:
             return call()
 
         with (
@@ -137,7 +136,7 @@ class ProviderAccount:
         ):
             yield
 
-    async def _send(self, _subject: object, call: Callable[[], T]) -> T:
+    async def _send[T](self, _subject: object, call: Callable[[], T]) -> T:
         await asyncio.sleep(self.latency_s / 2)
         response = call()
         await asyncio.sleep(self.latency_s / 2)

@@ -102,7 +102,7 @@ class NameServer:
     def _answers(self) -> bool:
         try:
             return bool(self.ask("example.org.", "SOA", timeout_s=0.05))
-        except (dns.exception.DNSException, OSError):
+        except dns.exception.DNSException, OSError:
             return False
 
 

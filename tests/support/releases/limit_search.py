@@ -325,7 +325,7 @@ class _Search:
                             self._aim(mutation, case, operands)
                         else:
                             self._run(self._change_at_random(case))
-                    except (OverflowError, TypeError, ValueError, LookupError, CannotSign):
+                    except OverflowError, TypeError, ValueError, LookupError, CannotSign:
                         pass  # a variation may be impossible to build or to encode, such as a number of 70 bits
                     except Exception as error:  # from an entry that leads up to the case
                         self._report_crash(case, error)

@@ -15,12 +15,10 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from types import CodeType, FunctionType
-from typing import Any, Literal, NoReturn, TypeVar
+from typing import Any, Literal, NoReturn
 
 from tests.support.imports import imported_modules, module_name
 from tests.support.repository import ROOT
-
-T = TypeVar("T")
 
 ORDERINGS = (ast.Lt, ast.LtE, ast.Gt, ast.GtE)
 _MEMORY_BYTES_MAX = 3 * 2**30
@@ -189,7 +187,7 @@ def limit_resources() -> None:
     signal.signal(signal.SIGVTALRM, interrupt)
 
 
-def result_or_none(function: Callable[[], T], limit_s: float) -> T | None:
+def result_or_none[T](function: Callable[[], T], limit_s: float) -> T | None:
     """Return the result of mutated code; None if it raises or exceeds this processor time. See ``limit_resources``."""
     with contextlib.suppress(Exception, Endless):
         signal.setitimer(signal.ITIMER_VIRTUAL, limit_s)

@@ -8,7 +8,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 import dns.exception
@@ -22,7 +22,6 @@ ZONE = "example.org"
 Answer = tuple[int, dict[str, str], Any]
 Key = tuple[str, str]
 RRsets = dict[Key, tuple[Any, list[str]]]
-Row = TypeVar("Row")
 
 
 class LoggedRequest(NamedTuple):
@@ -262,7 +261,7 @@ class Fake:
             and self.zone_of(key[0]) == zone
         )
 
-    def page(
+    def page[Row](
         self, rows: Sequence[Row], query: Mapping[str, str], default_size: int
     ) -> tuple[list[Row], int, int]:
         """Return the rows that ``page`` and ``per_page`` select, the page's number and the number of pages."""

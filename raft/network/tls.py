@@ -34,6 +34,7 @@ _CODES: Final[tuple[tuple[str, RefusalCode], ...]] = (
     ("CERTIFICATE_VERIFY", "unknown-ca"),
     ("DECRYPT_ERROR", "unknown-ca"),
     ("BAD_RECORD_MAC", "bad-frame"),
+    ("RECORD_LAYER_FAILURE", "bad-frame"),  # what newer versions of OpenSSL call the same
 )
 REVOKED_BYTES_MAX: Final = 1024 * 1024
 _FINGERPRINT_DIGITS: Final = 64

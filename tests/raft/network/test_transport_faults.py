@@ -152,7 +152,7 @@ def test_changed_records_end_the_connection(change: Change) -> None:
             await until(lambda: ("disconnected", "a") in b.events)
             assert list(range(len(b.messages))) == b.texts()
             assert len(b.messages) < 20
-            assert any("bad record mac" in reason for _, reason in b.refusals)
+            assert any("sent an invalid message" in reason for _, reason in b.refusals)
             await until(lambda: proxy.connections >= 2 and a.transport.is_connected(to_b))
             before = len(b.messages)
             assert a.transport.send(to_b, {"text": "again"})

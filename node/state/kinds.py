@@ -13,7 +13,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from operator import attrgetter
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import msgspec
 from immutables import Map
@@ -32,7 +32,6 @@ from node.util.since import needed_format
 from node.zone.name import Name, format_name, to_text
 from raft.formats import FORMAT
 
-S = TypeVar("S", bound=msgspec.Struct)
 Verb = Literal["put", "delete"]
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -274,7 +273,7 @@ class Kind[S: msgspec.Struct](BaseKind[S]):
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
-class SingleKind(Kind[S]):
+class SingleKind[S: msgspec.Struct](Kind[S]):
     """A kind with at most one object, such as the settings. Its spec has no name, and its key is ``SINGLE_KEY``."""
 
     key: Callable[[S], Any] = lambda _spec: SINGLE_KEY

@@ -14,7 +14,7 @@ from node.cli.machine.ca import CA_KEY, CaDirectory, check_host
 from node.cli.machine.installation import CONFIG_NAME, HOME, parse_name
 from node.cli.main import Group
 from node.cli.options import NO_COLOR, VERBOSE, output_options
-from node.cli.output import Column
+from node.cli.output import Column, Json
 from node.cli.session import Session
 from node.util.text import pluralize
 
@@ -84,7 +84,7 @@ def cert() -> None:
 def list_certificates(session: Session, directory: Path | None) -> None:
     """List the certificates of the nodes."""
     ca = _open_ca(directory, None)
-    rows = []
+    rows: list[Json] = []
     for node in ca.nodes:
         path = ca.files(node).cert
         if path.exists():

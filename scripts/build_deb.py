@@ -1,9 +1,8 @@
 """The Debian package: our wheel and the locked libraries in an environment below /usr/lib/quorumdns.
 
-``make dist`` builds it. The environment runs with /usr/bin/python3, which may be any of ``PYTHONS``. They share one
-folder of libraries: the file name of a compiled module says which Python it is for (PEP 3149), and the rest is equal.
-The build runs none of these modules, so it needs no machine of the package's kind. Of the interpreters, it needs only
-``COMPILED_PYTHON``, for its headers.
+``make dist`` builds it. The package has no interpreter: its scripts look for the machine's Python of the version
+``PYTHON``, and link the environment to it. The build runs none of the package's compiled modules, so it needs no
+machine of the package's kind. It must run with that version of Python itself, whose headers it uses.
 """
 
 import gzip
@@ -14,6 +13,7 @@ import re
 import shutil
 import subprocess
 import sys
+import sysconfig
 import tomllib
 import zipfile
 from collections.abc import Callable
@@ -23,20 +23,13 @@ from scripts.build_native import compiler, cross_compiler
 
 ROOT = Path(__file__).resolve().parent.parent
 HOME = "usr/lib/quorumdns"
-LIBRARIES = f"{HOME}/lib/python3/site-packages"
-PYTHONS = ("3.11", "3.12", "3.13", "3.14")
-"""The versions of Debian 12, Ubuntu 24.04, Debian 13 and Ubuntu 26.04."""
-COMPILED_PYTHON = "3.14"
-"""The version of Python for which this script compiles a library itself.
-
-Each compiled library must have a wheel for each version of Python. Only immutables has none for this version,
-so it is compiled here.
-"""
+PYTHON = "3.15"
+LIBRARIES = f"{HOME}/lib/python{PYTHON}/site-packages"
 GLIBC = "2.34"
 """The libraries may need this version of the C library, but no later one."""
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 """The name of a machine in wheels -> its name in Debian."""
-_INSTALLER_FILES = re.compile(r"\.lock|bin/.*|[^/]+\.dist-info/(RECORD|WHEEL|INSTALLER|REQUESTED|uv_\w+\.json)")
+_INSTALLER_FILES = re.compile(r"\.lock|[^/]+\.dist-info/(RECORD|WHEEL|INSTALLER|REQUESTED|uv_\w+\.json)")
 """Files that describe one installation, or have the paths of the build."""
 SHELLS = {
     "bash": "usr/share/bash-completion/completions/qdns",
@@ -61,28 +54,17 @@ def build_package(wheel: Path, work: Path) -> Path:
     if machine is None:
         sys.exit("the Debian package is only for x86-64 and aarch64; on this machine, run: pip install .")
     stage = work / "stage"
-    headers = find_headers()
-    pythons = PYTHONS if headers else PYTHONS[:-1]
-    for python in pythons:
-        install_libraries(
-            work / python,
-            f"--python-version={python}",
-            f"--python-platform={machine}-manylinux_{GLIBC.replace('.', '_')}",
-            # A library would be compiled for the Python of the build. PySyncObj has no wheel, but also no C.
-            "--only-binary=:all:",
-            "--no-binary=pysyncobj",
-            without="immutables" if python == COMPILED_PYTHON else "",
-        )
-        merge_libraries(work / python, stage / LIBRARIES)
-    if headers:
-        compile_immutables(work / "immutables", headers, machine, stage / LIBRARIES)
+    install_locked_libraries(stage / LIBRARIES, machine, work)
     with zipfile.ZipFile(wheel) as archive:
         archive.extractall(stage / LIBRARIES)
-    create_environment(stage / HOME, pythons)
+    create_environment(stage)
     copy(stage)
-    install_libraries(work / "host")
-    documents(stage, work / "host")
-    control(stage, ARCHITECTURES[machine], pythons)
+    host_libraries = stage / LIBRARIES
+    if machine != platform.machine():
+        host_libraries = work / "host/libraries"
+        install_locked_libraries(host_libraries, platform.machine(), work / "host")
+    documents(stage, host_libraries)
+    control(stage, machine)
     version = debian_version(project()["version"])
     package = work / f"quorumdns_{version}_{ARCHITECTURES[machine]}.deb"
     settle(stage)
@@ -90,38 +72,54 @@ def build_package(wheel: Path, work: Path) -> Path:
     return package
 
 
-def install_libraries(folder: Path, *options: str, without: str = "") -> None:
-    """Install the locked libraries. Unlike pip, uv evaluates the lock's markers for the Python that it is told."""
-    uv = (sys.executable, "-m", "uv", "pip", "install", f"--python={sys.executable}", "--no-build-isolation")
-    lock = write_lock(folder, lambda name: name != without)
-    run(*uv, "--no-deps", "--require-hashes", "-r", str(lock), f"--target={folder}", *options)
+def install_locked_libraries(libraries: Path, machine: str, work: Path) -> None:
+    """Install the locked libraries for a machine into a new folder. Temporary files go to ``work``."""
+    compile_immutables(work / "immutables", machine, libraries)
+    lock = write_lock(work / "wheels.txt", lambda name: name != "immutables")
+    run(
+        *(sys.executable, "-m", "uv", "pip", "install", f"--python={sys.executable}", "--no-build-isolation"),
+        *("--no-deps", "--require-hashes", "-r", str(lock), f"--target={libraries}"),
+        # Unlike pip, uv evaluates the lock's markers for the machine that it is told.
+        f"--python-platform={machine}-manylinux_{GLIBC.replace('.', '_')}",
+        # A library would be compiled for the machine of the build. PySyncObj has no wheel, but also no C.
+        "--only-binary=:all:",
+        "--no-binary=pysyncobj",
+        # The build changes modes and times, which links would share with uv's cache.
+        "--link-mode=copy",
+    )
+    shutil.rmtree(libraries / "bin")
+    for file in list(libraries.rglob("*")):
+        if _INSTALLER_FILES.fullmatch(str(file.relative_to(libraries))):
+            file.unlink()
 
 
-def write_lock(folder: Path, is_wanted: Callable[[str], bool]) -> Path:
-    """Write beside a folder the entries of the lock file whose libraries are wanted, and return that file."""
+def write_lock(lock: Path, is_wanted: Callable[[str], bool]) -> Path:
+    """Write the entries of the lock file whose libraries are wanted into a new file, and return that file."""
     entries = re.split(r"\n(?=\w)", (ROOT / "requirements/runtime.txt").read_text())
-    lock = folder.with_name(f"{folder.name}.txt")
     lock.parent.mkdir(parents=True, exist_ok=True)
     lock.write_text("".join(f"{entry}\n" for entry in entries if is_wanted(entry.partition("==")[0])))
     return lock
 
 
-def find_headers() -> Path | None:
-    """Return the folder with the headers of ``COMPILED_PYTHON``. Without them, say what the package will lack."""
-    if python := shutil.which(f"python{COMPILED_PYTHON}"):
-        folder = Path(run(python, "-c", "import sysconfig; print(sysconfig.get_path('include'))").strip())
-        if (folder / "Python.h").exists():
-            return folder
-    print(
-        f"the package is not for Ubuntu 26.04: that needs python{COMPILED_PYTHON} and its headers",
-        file=sys.stderr,
-    )
-    return None
+def find_headers() -> Path:
+    """Return the folder with the headers of ``PYTHON``, or exit."""
+    folder = Path(sysconfig.get_path("include"))
+    if sysconfig.get_config_var("SOABI") != abi_tag(platform.machine()) or not (folder / "Python.h").exists():
+        sys.exit(
+            f"the package needs the standard build of CPython {PYTHON} and its headers; build it with those"
+        )
+    return folder
 
 
-def compile_immutables(work: Path, headers: Path, machine: str, libraries: Path) -> None:
-    """Add the compiled module of immutables for ``COMPILED_PYTHON``. Its other files come with the other wheels."""
-    lock = write_lock(work, lambda name: name == "immutables")
+def abi_tag(machine: str) -> str:
+    """Return the tag in the names of modules that are compiled for ``PYTHON`` on a machine (PEP 3149)."""
+    return f"cpython-{PYTHON.replace('.', '')}-{machine}-linux-gnu"
+
+
+def compile_immutables(work: Path, machine: str, libraries: Path) -> None:
+    """Install immutables, which has no wheel for ``PYTHON``. Its own build would take the flags of this machine."""
+    headers = find_headers()
+    lock = write_lock(work.with_suffix(".txt"), lambda name: name == "immutables")
     download = (
         sys.executable,
         "-m",
@@ -135,7 +133,14 @@ def compile_immutables(work: Path, headers: Path, machine: str, libraries: Path)
     (archive,) = work.iterdir()
     run("tar", "--extract", "--strip-components=1", f"--file={archive}", cwd=work)
 
-    module = libraries / f"immutables/_map.cpython-{COMPILED_PYTHON.replace('.', '')}-{machine}-linux-gnu.so"
+    shutil.copytree(work / "immutables", libraries / "immutables", ignore=shutil.ignore_patterns("*.[ch]"))
+    metadata = libraries / archive.name.replace(".tar.gz", ".dist-info")
+    metadata.mkdir()
+    shutil.copy(work / "PKG-INFO", metadata / "METADATA")
+    for licence in ("LICENSE", "LICENSE-APACHE", "NOTICE"):
+        shutil.copy(work / licence, metadata)
+
+    module = libraries / f"immutables/_map.{abi_tag(machine)}.so"
     command = compiler() if machine == platform.machine() else [cross_compiler(machine)]
     options = (
         "-shared",
@@ -151,31 +156,30 @@ def compile_immutables(work: Path, headers: Path, machine: str, libraries: Path)
     run(*command, *options, "immutables/_map.c", "-o", str(module), cwd=work)
 
 
-def merge_libraries(source: Path, target: Path) -> None:
-    """Add the libraries for one Python to those for the others; exit if two different files have one name."""
-    for file in source.rglob("*"):
-        name = file.relative_to(source)
-        if file.is_dir() or _INSTALLER_FILES.fullmatch(str(name)):
-            continue
-        merged = target / name
-        if not merged.exists():
-            merged.parent.mkdir(parents=True, exist_ok=True)
-            shutil.copyfile(file, merged)
-        elif merged.read_bytes() != file.read_bytes():
-            sys.exit(f"{name} differs between versions of Python; lock another version of its library")
+def create_environment(stage: Path) -> None:
+    """Write a virtual environment (PEP 405), and the command that runs in it."""
+    home = stage / HOME
+    (home / "bin").mkdir(parents=True)
+    # Without the key "home", Python finds its standard library by following the links, wherever they lead.
+    (home / "pyvenv.cfg").write_text("include-system-site-packages = false\n")
+    # postinst points this link to the Python that it finds.
+    (home / "bin/python3").symlink_to(f"/usr/local/bin/python{PYTHON}")
+    write_script(home / "bin/qdns", fill_template("qdns.in"))
+    write_script(stage / "usr/bin/qdns", fill_template("launcher.in"))
 
 
-def create_environment(home: Path, pythons: tuple[str, ...] = PYTHONS) -> None:
-    """Write a virtual environment (PEP 405). That of ``venv`` would be tied to one version of Python."""
-    (home / "pyvenv.cfg").write_text("home = /usr/bin\ninclude-system-site-packages = false\n")
-    for python in pythons:
-        (home / f"lib/python{python}").symlink_to("python3")
-    (home / "bin").mkdir()
-    (home / "bin/python3").symlink_to("/usr/bin/python3")
-    (home / "bin/qdns").write_text(
-        fill_template("qdns.in", OLDEST_PYTHON=pythons[0], NEWEST_PYTHON=pythons[-1])
-    )
-    (home / "bin/qdns").chmod(0o755)
+def write_script(path: Path, text: str) -> None:
+    """Write an executable file."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(text)
+    path.chmod(0o755)
+
+
+def maintainer_scripts(machine: str) -> dict[str, str]:
+    """Return the scripts that dpkg runs, by name."""
+    find_python = fill_template("find-python.in", PYTHON=PYTHON, SOABI=abi_tag(machine))
+    names = ("preinst", "postinst", "prerm", "postrm")
+    return {name: fill_template(name, FIND_PYTHON=find_python, LIBRARIES=LIBRARIES) for name in names}
 
 
 def fill_template(name: str, **values: str) -> str:
@@ -188,8 +192,6 @@ def copy(stage: Path) -> None:
     for source, target in COPIES.items():
         (stage / target).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / source, stage / target)
-    (stage / "usr/bin").mkdir(parents=True)
-    (stage / "usr/bin/qdns").symlink_to(f"/{HOME}/bin/qdns")
     pages = stage / "usr/share/doc/quorumdns"
     shutil.copytree(ROOT / "docs", pages, ignore=shutil.ignore_patterns("*.css"), dirs_exist_ok=True)
 
@@ -207,27 +209,24 @@ def documents(stage: Path, host_libraries: Path) -> None:
         (stage / target).write_bytes(gzip.compress(text.encode(), mtime=0))
 
 
-def control(stage: Path, architecture: str, pythons: tuple[str, ...]) -> None:
+def control(stage: Path, machine: str) -> None:
     """Write the control files for dpkg."""
     folder = stage / "DEBIAN"
     folder.mkdir()
-    major, minor = pythons[-1].split(".")
     size_bytes = sum(
         file.stat().st_size for file in stage.rglob("*") if file.is_file() and not file.is_symlink()
     )
     text = fill_template(
         "control.in",
         VERSION=debian_version(project()["version"]),
-        ARCHITECTURE=architecture,
+        ARCHITECTURE=ARCHITECTURES[machine],
         SIZE=str(size_bytes // 1024),
-        PYTHON=f"python3 (>= {pythons[0]}), python3 (<< {major}.{int(minor) + 1}~)",
+        PYTHON=PYTHON,
         GLIBC=GLIBC,
     )
     (folder / "control").write_text(text)
-    shutil.copy(ROOT / "deploy/debian/triggers", folder)
-    for script in ("postinst", "prerm", "postrm"):
-        shutil.copy(ROOT / "deploy/debian" / script, folder / script)
-        (folder / script).chmod(0o755)
+    for name, script in maintainer_scripts(machine).items():
+        write_script(folder / name, script)
     files = sorted(file for file in stage.rglob("*") if file.is_file() and not file.is_symlink())
     lines = [
         f"{hashlib.md5(file.read_bytes(), usedforsecurity=False).hexdigest()}  {file.relative_to(stage)}"

@@ -8,8 +8,7 @@ from typing import NamedTuple
 import pytest
 
 from node.cli.errors import ExitCode
-from scripts.build_deb import LIBRARIES
-from tests.support.repository import ROOT
+from scripts.build_deb import LIBRARIES, PYTHON, maintainer_scripts
 
 
 class Outcome(NamedTuple):
@@ -23,20 +22,25 @@ def run_script(
     name: str,
     *arguments: str,
     check_code: int = 0,
-    python: str = "3.11",
+    usable_pythons: tuple[str, ...] = ("local", "system"),
     unit_state: str = "enabled",
 ) -> Outcome:
     """Run a script among fake programs, with the folder in place of the machine's directories."""
     calls = folder / "calls"
     calls.write_text("")
-    programs = dict.fromkeys(("getent", "install"), "")
-    programs["python3"] = f"echo {python}"
+    programs = dict.fromkeys(("getent", "id", "install", "python3"), "")
+    programs["ln"] = f'echo "$2" >{folder}/linked'
+    programs["setpriv"] = 'shift 3; exec "$@"'
+    for python in ("local", "system"):
+        programs[f"{python}-python"] = "" if python in usable_pythons else "echo it is broken >&2; exit 1"
     programs["systemctl"] = f'echo "$*" >>{calls}; [ "$1" != is-enabled ] || echo {unit_state}'
     programs["qdns"] = f'[ "$1" != upgrade ] || exit {check_code:d}'
     for program, body in programs.items():
         (folder / program).write_text(f"#!/bin/sh\n{body}\n")
         (folder / program).chmod(0o755)
-    script = (ROOT / "deploy/debian" / name).read_text()
+    script = maintainer_scripts("x86_64")[name]
+    script = script.replace(f"/usr/local/bin/python{PYTHON}", f"{folder}/local-python")
+    script = script.replace(f"/usr/bin/python{PYTHON}", f"{folder}/system-python")
     for path in ("/etc/quorumdns", "/var/lib/quorumdns", "/var/backups/quorumdns"):
         script = script.replace(path, f"{folder}{path}")
     for path in (
@@ -53,9 +57,9 @@ def run_script(
     return Outcome(done.returncode, done.stdout.replace(str(folder), ""), calls.read_text().splitlines())
 
 
-def run_postinst(folder: Path, *arguments: str, check_code: int = 0, python: str = "3.11") -> tuple[int, bool]:
+def run_postinst(folder: Path, *arguments: str, check_code: int = 0) -> tuple[int, bool]:
     """Return the script's exit code, and whether it has restarted the node."""
-    outcome = run_script(folder, "postinst", *arguments, check_code=check_code, python=python)
+    outcome = run_script(folder, "postinst", *arguments, check_code=check_code)
     return outcome.code, "try-restart quorumdns.service" in outcome.systemctl_calls
 
 
@@ -64,22 +68,38 @@ def create_file(path: Path) -> None:
     path.touch()
 
 
-@pytest.mark.parametrize("arguments", [("configure", "1.0.0"), ("triggered", "/usr/bin/python3")])
 @pytest.mark.parametrize(
     ("check_code", "outcome"),
     [(0, (0, True)), (ExitCode.UNCONFIRMED, (0, True)), (ExitCode.CONFIG, (1, False))],
 )
-def test_restart_follows_the_upgrade_check(
-    tmp_path: Path, arguments: tuple[str, str], check_code: int, outcome: tuple[int, bool]
-) -> None:
-    assert run_postinst(tmp_path, *arguments, check_code=check_code) == outcome
+def test_restart_follows_the_upgrade_check(tmp_path: Path, check_code: int, outcome: tuple[int, bool]) -> None:
+    assert run_postinst(tmp_path, "configure", "1.0.0", check_code=check_code) == outcome
 
 
-def test_only_another_version_of_python_restarts_the_node(tmp_path: Path) -> None:
+def test_first_installation_restarts_no_node(tmp_path: Path) -> None:
     assert run_postinst(tmp_path, "configure") == (0, False)
-    assert run_postinst(tmp_path, "triggered") == (0, False)
-    assert run_postinst(tmp_path, "triggered", python="3.13") == (0, True)
-    assert run_postinst(tmp_path, "triggered", python="3.13") == (0, False)
+
+
+@pytest.mark.parametrize("action", ["install", "upgrade"])
+@pytest.mark.parametrize(("usable_pythons", "code"), [(("local",), 0), (("system",), 0), ((), 1)])
+def test_nothing_is_unpacked_without_a_usable_python(
+    tmp_path: Path, action: str, usable_pythons: tuple[str, ...], code: int
+) -> None:
+    assert run_script(tmp_path, "preinst", action, usable_pythons=usable_pythons) == (code, "", [])
+
+
+def test_failed_upgrade_is_undone_without_a_python(tmp_path: Path) -> None:
+    assert run_script(tmp_path, "preinst", "abort-upgrade", "1.0.0", usable_pythons=()).code == 0
+
+
+@pytest.mark.parametrize("usable_pythons", [("local", "system"), ("system",)])
+def test_environment_gets_the_first_usable_python(tmp_path: Path, usable_pythons: tuple[str, ...]) -> None:
+    run_script(tmp_path, "postinst", "configure", usable_pythons=usable_pythons)
+    assert (tmp_path / "linked").read_text() == f"{tmp_path}/{usable_pythons[0]}-python\n"
+
+
+def test_node_is_not_restarted_without_a_usable_python(tmp_path: Path) -> None:
+    assert run_script(tmp_path, "postinst", "configure", "1.0.0", usable_pythons=()) == (1, "", [])
 
 
 @pytest.mark.parametrize("arguments", [("configure",), ("configure", "1.0.0")])

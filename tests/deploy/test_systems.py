@@ -2,12 +2,13 @@
 
 import subprocess
 import sys
+import sysconfig
 from pathlib import Path
 
 import pytest
 
 from node.cli.errors import ExitCode
-from scripts.build_deb import PYTHONS, build_package, create_environment, merge_libraries
+from scripts.build_deb import PYTHON, build_package, find_headers
 from tests.support.repository import ROOT
 
 
@@ -36,11 +37,14 @@ def test_installation_is_refused() -> None:
     assert "only on Linux" in read_refusal(f"{hook}; sys.platform = 'darwin'; hook.initialize('', {{}})")
 
 
-def test_package_refuses_another_python(tmp_path: Path) -> None:
-    (tmp_path / "lib").mkdir()
-    create_environment(tmp_path)
-    refusal = read_refusal(f"sys.version_info = (3, 99, 0); runpy.run_path('{tmp_path}/bin/qdns')")
-    assert f"needs Python {PYTHONS[0]} to {PYTHONS[-1]}, but /usr/bin/python3 is 3.99; restore" in refusal
+def test_package_is_for_the_python_of_the_project() -> None:
+    assert (ROOT / ".python-version").read_text() == f"{PYTHON}\n"
+
+
+def test_no_package_is_built_with_another_python(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sysconfig.get_config_vars(), "SOABI", "cpython-399-x86_64-linux-gnu")
+    with pytest.raises(SystemExit, match=f"CPython {PYTHON} and its headers"):
+        find_headers()
 
 
 def test_no_package_is_built_for_another_machine(tmp_path: Path) -> None:
@@ -48,14 +52,6 @@ def test_no_package_is_built_for_another_machine(tmp_path: Path) -> None:
         build_package(Path("quorumdns-1.0.0-py3-none-any.whl"), tmp_path)
 
 
-def test_library_that_differs_between_pythons_stops_the_build(tmp_path: Path) -> None:
-    for python in ("3.11", "3.12"):
-        (tmp_path / python).mkdir()
-        (tmp_path / python / "speedups.so").write_text(python)
-    with pytest.raises(SystemExit, match=r"speedups\.so differs"):
-        merge_libraries(tmp_path / "3.12", tmp_path / "3.11")
-
-
 @pytest.mark.parametrize("page", ["README.md", "docs/guides/install.md"])
-def test_documentation_names_the_pythons_of_the_package(page: str) -> None:
-    assert f"Python {PYTHONS[0]} to {PYTHONS[-1]}" in (ROOT / page).read_text()
+def test_documentation_names_the_python_of_the_package(page: str) -> None:
+    assert f"Python {PYTHON}" in (ROOT / page).read_text()

@@ -10,10 +10,15 @@ from pathlib import Path
 
 import pytest
 
+from scripts.build_deb import PYTHON
 from tests.support.environment import allow_downloads
-from tests.support.repository import ROOT
+from tests.support.repository import ROOT, run_git
 
-PYTHON_3_14 = ROOT / ".ci/image-python/bin/python3.14"
+PYTHON_HOME = Path(f"/opt/quorumdns-ci/python{PYTHON}")
+"""The Python that .ci/install.sh installs. The test machines get a copy at the same path."""
+PYTHON_LINK = f"usr/local/bin/python{PYTHON}"
+SYSTEM_PYTHON_COMMIT = "04fb20aebfc148b93b2bf27575eb5d7fcad2e1d6"
+"""A commit of 1.0.0rc12, whose package runs with the distribution's Python."""
 MIRROR = "http://deb.debian.org/debian"
 UBUNTU_MIRROR = "http://archive.ubuntu.com/ubuntu"
 
@@ -56,8 +61,7 @@ def _dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
         pytest.skip("needs dpkg-deb")
 
     def make(folder: Path) -> None:
-        path = f"PATH={os.environ['PATH']}:{PYTHON_3_14.parent}"
-        download("env", path, "make", "-C", ROOT, "dist", f"PYTHON={sys.executable}", f"DIST={folder}")
+        download("make", "-C", ROOT, "dist", f"PYTHON={sys.executable}", f"DIST={folder}")
 
     return _make_once(tmp_path_factory, "dist", make)
 
@@ -65,22 +69,54 @@ def _dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(name="package", scope="session")
 def _package(dist: Path) -> Path:
     """The Debian package for this machine."""
+    return _find_package(dist)
+
+
+@pytest.fixture(name="previous_package", scope="session")
+def _previous_package(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The package of ``SYSTEM_PYTHON_COMMIT``, built with its own tools and the distribution's Python."""
+    if run_git("cat-file", "-e", SYSTEM_PYTHON_COMMIT) is None:
+        pytest.skip("needs the git history")
+
+    def make(folder: Path) -> None:
+        source = tmp_path_factory.mktemp("previous")
+        run("git", "-C", ROOT, "archive", f"--output={source}.tar", SYSTEM_PYTHON_COMMIT)
+        run("tar", "--extract", f"--file={source}.tar", f"--directory={source}")
+        python = source / ".venv/bin/python"
+        uv = (sys.executable, "-m", "uv", "--no-config")
+        download(*uv, "venv", "--seed", "--python=/usr/bin/python3", source / ".venv")
+        download(*uv, "pip", "install", f"--python={python}", "-r", source / "requirements/build.txt")
+        download("env", "-u", "PYTHONPATH", "make", "-C", source, "dist", f"PYTHON={python}", f"DIST={folder}")
+
+    return _find_package(_make_once(tmp_path_factory, "previous_dist", make))
+
+
+def _find_package(dist: Path) -> Path:
     (package,) = dist.glob(f"*_{run('dpkg', '--print-architecture').strip()}.deb")
     return package
 
 
+def _bootstrap(root: Path, suite: str, *options: str, source: tuple[str, ...] = (MIRROR,)) -> None:
+    """Install a minimal system, and give it Python as an operator would: below /opt, with a link."""
+    if not PYTHON_HOME.exists():
+        pytest.skip("needs the Python that make check-release installs")
+    download("debootstrap", "--variant=minbase", *options, suite, root, *source)
+    for archive in root.glob("var/cache/apt/archives/*.deb"):
+        archive.unlink()
+    run("cp", "--archive", "--parents", PYTHON_HOME, root)
+    (root / PYTHON_LINK).symlink_to(PYTHON_HOME / f"bin/python{PYTHON}")
+
+
 @pytest.fixture(name="debian", scope="session")
 def _debian(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The root of a Debian with only what the package depends on. Tests change only copies."""
+    """The root of a Debian with only what this package and the previous one need. Tests change only copies."""
     if shutil.which("debootstrap") is None or os.geteuid() != 0:
         pytest.skip("needs debootstrap and root")
     is_booted = any(test.get_closest_marker("machines") for test in request.session.items)
     packages = "python3,adduser,systemd" if is_booted else "python3,adduser"
 
     def make(root: Path) -> None:
-        download("debootstrap", "--variant=minbase", f"--include={packages}", "bookworm", root, MIRROR)
-        for archive in root.glob("var/cache/apt/archives/*.deb"):
-            archive.unlink()
+        _bootstrap(root, "bookworm", f"--include={packages}")
 
     return _make_once(tmp_path_factory, "debian", make)
 
@@ -90,14 +126,7 @@ def _debian_13(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The root of a minimal Debian 13. It has the keys of Ubuntu's archive, which Debian 12 lacks."""
 
     def make(root: Path) -> None:
-        download(
-            "debootstrap",
-            "--variant=minbase",
-            "--include=python3,adduser,ubuntu-keyring",
-            "trixie",
-            root,
-            MIRROR,
-        )
+        _bootstrap(root, "trixie", "--include=adduser,ubuntu-keyring")
 
     return _make_once(tmp_path_factory, "debian_13", make)
 
@@ -118,8 +147,7 @@ def _make_ubuntu(debian_13: Path, factory: pytest.TempPathFactory, suite: str) -
     keyring = debian_13 / "usr/share/keyrings/ubuntu-archive-keyring.gpg"
 
     def make(root: Path) -> None:
-        options = ("--variant=minbase", "--include=python3,adduser", f"--keyring={keyring}")
         # The script "gutsy" is for all versions of Ubuntu, also those that debootstrap does not know.
-        download("debootstrap", *options, suite, root, UBUNTU_MIRROR, "gutsy")
+        _bootstrap(root, suite, "--include=adduser", f"--keyring={keyring}", source=(UBUNTU_MIRROR, "gutsy"))
 
     return _make_once(factory, suite, make)

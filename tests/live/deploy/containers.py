@@ -4,14 +4,13 @@ import re
 import shutil
 from pathlib import Path
 
-from tests.live.release import run
+from tests.live.release import PYTHON_LINK, run
 from tests.support.deploy_files import DEPLOY
 from tests.support.documents import titled
 from tests.support.environment import allow_downloads
 from tests.support.repository import ROOT
 
 CONTAINERS_GUIDE = ROOT / "docs/guides/containers.md"
-BASE_PYTHON = ROOT / ".ci/image-python"
 (BASE_IMAGE,) = re.findall(r"^ARG BASE=(.+)$", (DEPLOY / "Containerfile").read_text(), re.MULTILINE)
 _CERTIFICATES = Path("/etc/ssl/certs/ca-certificates.crt")
 _CONTAINERS_CONF = """
@@ -60,8 +59,7 @@ def build_image(storage: Path, debian: Path) -> None:
     base = run(*buildah, "from", "scratch").strip()
     root = Path(run(*buildah, "mount", base).strip())
     run("cp", "-a", f"{debian}/.", root)
-    run("cp", "-a", f"{BASE_PYTHON}/.", root / "usr/local")
-    (root / "usr/local/bin/python").unlink()  # a base with Debian's own Python has only python3
+    (root / "usr/local/bin/python3").symlink_to(f"/{PYTHON_LINK}")
     (root / "etc/ssl/certs").mkdir(parents=True, exist_ok=True)
     shutil.copy(_CERTIFICATES, root / "etc/ssl/certs")
     (root / "etc/pip.conf").write_text(f"[global]\ncert = {_CERTIFICATES}\n")

@@ -1,4 +1,4 @@
-"""The wheel for aarch64, with Debian's Python for that machine under qemu-user-static.
+"""The wheel and the package's libraries for aarch64, with conda-forge's Python for that machine under qemu-user-static.
 
 The emulator has neither the weak ordering of an ARM processor nor seccomp and Landlock. ``test_ordering.py`` checks the
 first. For seccomp, the system calls that workers make are compared with those that the filter permits.
@@ -19,8 +19,10 @@ import pytest
 import requests
 
 from node.dns.worker import sandbox
+from scripts.build_deb import PYTHON, install_locked_libraries
 from scripts.build_dist import build_archive, build_wheel
 from tests.live.release import download, run
+from tests.support.environment import allow_downloads
 from tests.support.installations import needs
 from tests.support.netns import Lab
 from tests.support.process import Process
@@ -33,18 +35,22 @@ pytestmark = [
     pytest.mark.timeout(1800),
     needs("qemu-aarch64-static"),
     needs("aarch64-linux-gnu-gcc"),
+    needs("micromamba"),
 ]
 
-LIBRARIES = "usr/lib/python3/dist-packages"
+LIBRARIES = f"python/lib/python{PYTHON}/site-packages"
 LAUNCHER = """#!/bin/sh
 case "$*" in
     *udp_worker\\ import*) trace="-strace -D {folder}/udp.$$.calls" ;;
     *tcp_worker\\ import*) trace="-strace -D {folder}/tcp.$$.calls" ;;
 esac
 unset PYTHONPATH
-exec qemu-aarch64-static $trace -p {page_bytes} -R 512G -L {root} -0 "$0" {root}/usr/bin/python3 "$@"
+exec qemu-aarch64-static $trace -p {page_bytes} -R 512G -L /usr/aarch64-linux-gnu -0 "$0" {root}/python/bin/python3 "$@"
 """
-"""Python takes this script for itself, so its child processes are emulated, too. 512 GiB are 39 bits."""
+"""Python takes this script for itself, so its child processes are emulated, too. 512 GiB are 39 bits.
+
+The C library is that of the cross compiler.
+"""
 PYTEST = (
     "import pytest; from node.dns.table import layout; "
     "layout.MAPPED_BYTES = 2**28; raise SystemExit(pytest.main())"
@@ -52,38 +58,25 @@ PYTEST = (
 """These tests make hundreds of tables, and the emulator needs 100 MB for each one of full size."""
 
 
-def unpack_python(root: Path, downloads: Path) -> None:
-    """Unpack Python and the libraries for aarch64. The packages of this machine stay as they are."""
-    for folder in ("lists", "archives"):
-        (downloads / folder / "partial").mkdir(parents=True)
-    settings = (
-        *(
-            "APT::Architecture=arm64",
-            "APT::Architectures=arm64",
-            "APT::Sandbox::User=root",
-            "Debug::NoLocking=1",
-        ),
-        *(f"Dir::State::Lists={downloads}/lists", "Dir::State::status=/dev/null", f"Dir::Cache={downloads}"),
-    )
-    apt = ("apt-get", "-qq", *(f"-o{setting}" for setting in settings))
-    download(*apt, "update")
-    download(*apt, "install", "--download-only", "--no-install-recommends", "python3", "libstdc++6")
-    for package in downloads.glob("archives/*.deb"):
-        run("dpkg", "-x", package, root)
+def install_python(root: Path, work: Path) -> None:
+    """Install Python and the libraries for aarch64."""
+    create = ("micromamba", "create", "-qy", "--no-pyc", "--platform=linux-aarch64", "-c", "conda-forge")
+    download(*create, "-p", root / "python", f"python={PYTHON}")
+    with allow_downloads():
+        install_locked_libraries(work / "libraries", "aarch64", work)
     uv = (
         sys.executable,
         "-m",
         "uv",
         "pip",
         "install",
-        "--python=/usr/bin/python3",
+        f"--python={sys.executable}",
         f"--target={root / LIBRARIES}",
     )
-    locks = ("-r", ROOT / "requirements/runtime.txt", "-c", ROOT / "requirements/test.txt")
     download(
         *uv,
         "--python-platform=aarch64-manylinux_2_36",
-        *locks,
+        *("-c", ROOT / "requirements/test.txt"),
         "pytest",
         "pytest-timeout",
         "pytest-xdist",
@@ -91,6 +84,7 @@ def unpack_python(root: Path, downloads: Path) -> None:
         "trustme",
         "httpx",
     )
+    shutil.copytree(work / "libraries", root / LIBRARIES, dirs_exist_ok=True)
 
 
 @pytest.fixture(name="root", scope="module")
@@ -98,7 +92,7 @@ def _root(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A folder with Python for aarch64, in which the wheel and the tests are installed."""
     root = tmp_path_factory.mktemp("aarch64")
     work = tmp_path_factory.mktemp("work")
-    unpack_python(root, work)
+    install_python(root, work)
     with zipfile.ZipFile(build_wheel(build_archive(work / "source"), work / "wheel", "aarch64")) as wheel:
         wheel.extractall(root / LIBRARIES)
     for folder in ("tests", "scripts"):
@@ -107,13 +101,13 @@ def _root(tmp_path_factory: pytest.TempPathFactory) -> Path:
     for package in ("node", "raft"):
         (root / "checkout" / package).symlink_to(root / LIBRARIES / package)
     # Bytecode is the same on all machines, and the emulator would take minutes for it.
-    run("/usr/bin/python3", "-m", "compileall", "-q", root / LIBRARIES, *root.glob("usr/lib/python3.*"))
+    run(sys.executable, "-m", "compileall", "-q", (root / LIBRARIES).parent)
     return root
 
 
 def write_launcher(root: Path, page_bytes: int, folder: Path) -> Path:
     """Return a Python with this page size, which logs the system calls of workers in a folder."""
-    python = root / "usr/bin/emulated-python"
+    python = root / "python/bin/emulated-python"
     python.write_text(LAUNCHER.format(root=root, page_bytes=page_bytes, folder=folder))
     python.chmod(0o755)
     description = run(python, "-c", "import mmap, os; print(os.uname().machine, mmap.PAGESIZE)")

@@ -5,14 +5,15 @@ import re
 import shlex
 import shutil
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from node.util.version import version
-from scripts.build_deb import LIBRARIES, PYTHONS
+from scripts.build_deb import LIBRARIES, PYTHON
 from tests.live.deploy.machines import boot, boot_without_systemd, overlay
-from tests.live.release import MIRROR, PYTHON_3_14, run
+from tests.live.release import MIRROR, PYTHON_HOME, PYTHON_LINK, run
 from tests.support.documents import QDNS, blocks
 from tests.support.installations import CHECK_READER, check_demo, needs
 from tests.support.netns import Lab
@@ -20,6 +21,8 @@ from tests.support.nodes import ask
 from tests.support.wait import wait_until
 
 ROOT = Path(__file__).parent.parent.parent.parent
+BYTECODE_TAG = f"cpython-{PYTHON.replace('.', '')}"
+INTERPRETER = f"{PYTHON_HOME}/bin/python{PYTHON}"
 pytestmark = [
     pytest.mark.live,
     pytest.mark.release,
@@ -57,9 +60,9 @@ def test_package_contents(package: Path, tmp_path: Path) -> None:
     pins = re.findall(r"^([\w-]+)==(\S+)", (ROOT / "requirements/runtime.txt").read_text(), re.MULTILINE)
     locked = {f"{name.replace('-', '_')}-{pinned}.dist-info" for name, pinned in pins}
     assert installed - locked == {f"quorumdns-{version()}.dist-info"}
-    for python in PYTHONS:
-        tag = python.replace(".", "")
-        assert list(stage.glob(f"usr/lib/quorumdns/lib/python{python}/site-packages/uvloop/*-{tag}-*.so"))
+    for library in ("uvloop", "immutables"):
+        assert list(stage.glob(f"{LIBRARIES}/{library}/*.{BYTECODE_TAG}-*.so"))
+    assert "python" not in run("dpkg-deb", "--field", package, "Depends")
     traces = subprocess.run(
         ["grep", "-rlF", str(ROOT), str(stage)], check=False, capture_output=True, text=True
     ).stdout.splitlines()
@@ -76,22 +79,20 @@ def test_package_for_arm_has_only_code_for_arm(dist: Path, tmp_path: Path) -> No
 
 
 def list_bytecode_tags(root: Path) -> list[str]:
-    """Return the interpreters for which the installed package has bytecode, such as ``cpython-311``."""
+    """Return the interpreters for which the installed package has bytecode, such as ``cpython-315``."""
     return [file.name.split(".")[1] for file in root.glob(f"{LIBRARIES}/node/daemon/__pycache__/run.*.pyc")]
 
 
 @pytest.mark.parametrize(
-    ("system", "tag"),
+    "system",
     [
-        ("debian", "cpython-311"),
-        pytest.param("ubuntu", "cpython-312", marks=pytest.mark.machines),
-        pytest.param("debian_13", "cpython-313", marks=pytest.mark.machines),
-        pytest.param("ubuntu_26", "cpython-314", marks=pytest.mark.machines),
+        "debian",
+        pytest.param("ubuntu", marks=pytest.mark.machines),
+        pytest.param("debian_13", marks=pytest.mark.machines),
+        pytest.param("ubuntu_26", marks=pytest.mark.machines),
     ],
 )
-def test_install_and_remove(
-    package: Path, system: str, tag: str, request: pytest.FixtureRequest, tmp_path: Path
-) -> None:
+def test_install_and_remove(package: Path, system: str, request: pytest.FixtureRequest, tmp_path: Path) -> None:
     """Removal keeps the data, and so does the clean-up of docs/guides/uninstall.md."""
     root = tmp_path / "root"
     run("cp", "-a", request.getfixturevalue(system), root)
@@ -100,7 +101,7 @@ def test_install_and_remove(
     assert "quorumdns" in inside(root, "getent", "passwd", "quorumdns")
     assert "quorumdns" in inside(root, "qdns", "version")
     assert inside(root, "stat", "-c", "%a %U", "/var/lib/quorumdns").strip() == "700 quorumdns"
-    assert list_bytecode_tags(root) == [tag]
+    assert list_bytecode_tags(root) == [BYTECODE_TAG]
     inside(root, "/usr/lib/quorumdns/bin/python3", "-I", "-c", CHECK_READER)
     inside(root, "/usr/lib/quorumdns/bin/python3", "-I", "-c", "import immutables._map")
     mounts = f"mount -t proc proc {root}/proc && mount -t tmpfs tmpfs {root}/dev/shm"
@@ -121,13 +122,102 @@ def test_install_and_remove(
     assert (root / "root/quorumdns-old/data/journal").read_text() == "data"
 
 
-@pytest.mark.skipif(not PYTHON_3_14.exists(), reason="needs the Python 3.14 that make check-release installs")
-def test_libraries_of_the_package_run_with_python_3_14(package: Path, tmp_path: Path) -> None:
-    assert "python3 (<< 3.15~)" in run("dpkg-deb", "--field", package, "Depends")
-    run("dpkg-deb", "--extract", package, tmp_path)
-    python = ["env", f"PYTHONPATH={tmp_path / LIBRARIES}", str(PYTHON_3_14), "-S", "-P"]
-    run(*python, "-c", "import immutables._map")
-    check_demo([*python, "-m", "node"], tmp_path)
+@pytest.fixture(name="root")
+def _root(package: Path, debian: Path, tmp_path: Path) -> Iterator[Path]:
+    """The root of a Debian that has the package's file."""
+    with overlay(tmp_path / "machine", debian) as root:
+        shutil.copy(package, root / "quorumdns.deb")
+        yield root
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        ("rm $link", "it does not exist"),
+        ("rm -r $home", "it does not exist"),
+        ("ln -sf /usr/bin/python3 $link", f"it is not the standard build of CPython {PYTHON}"),
+        ("chmod 700 $home", "Permission denied"),
+        ("chmod 700 $home/lib/python3.*/lib-dynload", "its module ctypes does not work"),
+        ("rm $home/lib/python3.*/lib-dynload/_ssl.*", "its module ssl does not work"),
+        ("mv $home /root/python; ln -sf /root/python/bin/python3 $link", "Permission denied"),
+        ("mv $home /home/python; ln -s /home/python $home", "the service cannot see /home"),
+        ("ln -s $python /home/python; ln -sf ../../../home/python $link", "the service cannot see /home"),
+        ("""rm $link; printf '#!/bin/sh\\nexec %s "$@"' $python >$link; chmod 755 $link""", "it is a script"),
+    ],
+)
+def test_installation_without_a_usable_python_is_refused(root: Path, change: str, reason: str) -> None:
+    inside(root, "sh", "-ec", f"link=/{PYTHON_LINK} home={PYTHON_HOME} python={INTERPRETER}; {change}")
+    printed = inside(root, "sh", "-c", "dpkg -i /quorumdns.deb 2>&1", code=1)
+    assert f"error: quorumdns needs CPython {PYTHON}" in printed
+    assert reason in printed.partition(f"/{PYTHON_LINK}: ")[2].splitlines()[0]
+    assert not (root / "usr/lib/quorumdns").exists()
+
+
+def test_package_uses_the_python_in_usr_bin_and_says_when_it_is_gone(root: Path) -> None:
+    link = f"/usr/bin/python{PYTHON}"
+    inside(root, "sh", "-ec", f"mv /{PYTHON_LINK} {link}; ln -s /usr/bin/python3 /{PYTHON_LINK}")
+    inside(root, "dpkg", "-i", "/quorumdns.deb")
+    assert version() in inside(root, "qdns", "version")
+    inside(root, "rm", link)
+    assert f"error: quorumdns needs {link}, which" in inside(root, "sh", "-c", "qdns version 2>&1", code=3)
+    inside(root, "dpkg", "--purge", "quorumdns")
+    assert not (root / "usr/lib/quorumdns").exists()
+
+
+@pytest.mark.parametrize(
+    "has_systemd", [False, pytest.param(True, marks=[pytest.mark.machines, needs("systemd-nspawn")])]
+)
+def test_upgrade_from_the_python_of_the_system_and_back(
+    root: Path, previous_package: Path, has_systemd: bool
+) -> None:
+    """The upgrade is first refused, because the machine lacks the new Python."""
+    shutil.copy(previous_package, root / "previous.deb")
+    (root / PYTHON_LINK).unlink()
+    lab = Lab(1)
+    with contextlib.ExitStack() as stack:
+        stack.callback(lab.stop)
+        lab.start()
+        ssh = stack.enter_context((boot if has_systemd else boot_without_systemd)(lab, 1, root))
+        stack.enter_context(lab.entered())
+        install = "apt-get install -y --no-install-recommends --allow-downgrades"
+        zones = []
+
+        def find_node() -> str:
+            main_pid = "systemctl show --property=MainPID --value quorumdns"
+            return run(*ssh, main_pid if has_systemd else "cat /var/lib/quorumdns/ns1.pid").split()[0]
+
+        def check_node(interpreter: str) -> None:
+            wait_until(lambda: " is healthy" in run(*ssh, "qdns status || true"), "the node is healthy", 60)
+            assert run(*ssh, f"readlink /proc/{find_node()}/exe") == f"{interpreter}\n"
+            zones.append(f"zone{len(zones)}.test")
+            run(*ssh, f"qdns zone create {zones[-1]} --ns ns.example.net")
+            for zone in zones:
+                wait_until(lambda zone=zone: ask(Lab.address(1), 53, zone, "NS"), f"{zone} is served")
+            assert run(*ssh, "dpkg --verify quorumdns") == ""
+
+        def switch_to(package: str) -> None:
+            assert "unable to delete" not in run(*ssh, f"{install} {package} 2>&1")
+            if not has_systemd:
+                run(*ssh, "qdns upgrade check || [ $? = 13 ]; qdns cluster restart ns1")
+
+        system_python = run(*ssh, "realpath /usr/bin/python3").strip()
+        run(*ssh, f"{install} /previous.deb; qdns init --name ns1 --address {Lab.address(1)}")
+        check_node(system_python)
+
+        pid = find_node()
+        assert f"needs CPython {PYTHON}" in run(*ssh, f"! {install} /quorumdns.deb 2>&1")
+        assert run(*ssh, "dpkg --audit") == ""
+        assert find_node() == pid
+        check_node(system_python)
+
+        run(*ssh, f"ln -s {INTERPRETER} /{PYTHON_LINK}")
+        switch_to("/quorumdns.deb")
+        check_node(INTERPRETER)
+        assert run(*ssh, "ls /usr/lib/quorumdns/lib") == f"python{PYTHON}\n"
+
+        switch_to("/previous.deb")
+        check_node(system_python)
+        assert f"python{PYTHON}" not in run(*ssh, "ls /usr/lib/quorumdns/lib")
 
 
 def test_removal_stops_a_node_without_systemd(package: Path, debian: Path, tmp_path: Path) -> None:
@@ -166,9 +256,9 @@ def test_node_survives_an_upgrade_of_the_distribution(package: Path, debian: Pat
         run(*ssh, f"dpkg -i /quorumdns.deb; qdns init --name ns1 --address {Lab.address(1)}")
         run(*ssh, "qdns zone create before.test --ns ns.example.net")
         run(*ssh, upgrade)
-        assert list_bytecode_tags(root) == ["cpython-313"]
+        assert list_bytecode_tags(root) == [BYTECODE_TAG]
         program = run(*ssh, "readlink /proc/$(systemctl show --property=MainPID --value quorumdns)/exe")
-        assert program == "/usr/bin/python3.13\n"
+        assert program == f"{INTERPRETER}\n"
         wait_until(lambda: " is healthy" in run(*ssh, "qdns status || true"), "the node is healthy", 60)
         run(*ssh, "qdns zone create after.test --ns ns.example.net")
         with lab.entered():

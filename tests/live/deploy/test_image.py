@@ -26,7 +26,7 @@ import pytest
 import requests
 
 from node.util.version import version
-from tests.live.deploy.containers import BASE_PYTHON, CONTAINERS_GUIDE, build_image, in_storage, run_script
+from tests.live.deploy.containers import CONTAINERS_GUIDE, build_image, in_storage, run_script
 from tests.live.deploy.kubernetes import KUBERNETES_PROGRAMS, Kubernetes, start_api_server
 from tests.live.release import run
 from tests.support.deploy_files import COMPOSE, DEPLOY, KUBERNETES
@@ -45,10 +45,7 @@ pytestmark = [
     pytest.mark.release,
     pytest.mark.timeout(1800),
     pytest.mark.xdist_group("package"),
-    pytest.mark.skipif(
-        not (BASE_PYTHON.exists() and DOCKER_COMPOSE.exists()),
-        reason="make check-release installs Python and Compose",
-    ),
+    pytest.mark.skipif(not DOCKER_COMPOSE.exists(), reason="make check-release installs Compose"),
     needs("buildah"),
     needs("podman"),
 ]

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.live.deploy.machines import boot, overlay
-from tests.live.release import run
+from tests.live.release import PYTHON_LINK, run
 from tests.support.documents import ROOT, blocks
 from tests.support.installations import needs
 from tests.support.netns import Lab
@@ -113,7 +113,7 @@ def test_alerts_arrive_after_the_advice_for_a_secret_of_root_and_a_reboot(power_
         wait_until(lambda: warnings.isdisjoint(read_problems(ssh)), "the warnings end", 60)
 
     with power_on() as ssh:
-        run(*ssh, f"systemd-run python3 -c {shlex.quote(WEBHOOK)}")
+        run(*ssh, f"systemd-run /{PYTHON_LINK} -c {shlex.quote(WEBHOOK)}")
         wait_for_output(ssh, "qdns zone list", "example.test")
         run(*ssh, f"qdns service create dead.example.test {Lab.extra(1)} --check 'tcp://{{}}:9' --yes || true")
         wait_for_output(ssh, "cat /alerts", "dead.example.test")

@@ -17,5 +17,9 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
+      - run: python -m pip install pip-audit
       - name: Look for known vulnerabilities in the packages that a release contains
-        run: pipx run pip-audit --strict --disable-pip --require-hashes -r requirements/runtime.txt
+        run: python -m pip_audit --strict --disable-pip --require-hashes -r requirements/runtime.txt

@@ -50,22 +50,25 @@ jobs:
     timeout-minutes: 30
     container: debian:12
     steps:
-      - name: Install the compilers and Python
+      - name: Install the compilers
         run: |
           apt-get update
-          apt-get install -y --no-install-recommends ca-certificates gcc git libc6-dev make python3-venv \
+          apt-get install -y --no-install-recommends bzip2 ca-certificates curl gcc git libc6-dev make \
             gcc-aarch64-linux-gnu libc6-dev-arm64-cross
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - name: Build the release files
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - name: Install Python where the package looks for it
         run: |
-          python3 -m venv .venv
-          .venv/bin/pip install -r requirements/build.txt
-          .venv/bin/uv python install 3.14
-          export PATH="$PATH:$HOME/.local/bin"
-          SOURCE_DATE_EPOCH="$(git log -1 --format=%ct)" make dist PYTHON=.venv/bin/python
+          version=$(cat .python-version)
+          micromamba create -qy -p "/opt/python$version" -c conda-forge "python=$version"
+          ln -s "/opt/python$version/bin/python$version" /usr/local/bin/
+      - name: Build the release files
+        run: SOURCE_DATE_EPOCH="$(git log -1 --format=%ct)" make dist
       - name: Check that the tag names this version
         run: ls "dist/quorumdns-${GITHUB_REF_NAME#v}.tar.gz"
       - name: Install the package

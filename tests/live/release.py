@@ -103,7 +103,7 @@ def _bootstrap(root: Path, suite: str, *options: str, source: tuple[str, ...] = 
     download("debootstrap", "--variant=minbase", *options, suite, root, *source)
     for archive in root.glob("var/cache/apt/archives/*.deb"):
         archive.unlink()
-    run("cp", "--archive", "--parents", PYTHON_HOME, root)
+    shutil.copytree(PYTHON_HOME, root / PYTHON_HOME.relative_to("/"), symlinks=True)
     (root / PYTHON_LINK).symlink_to(PYTHON_HOME / f"bin/python{PYTHON}")
 
 

@@ -160,6 +160,11 @@ def test_node_answers_through_workers(root: Path, tmp_path: Path, monkeypatch: p
         assert calls - {rule.name for rule in rules} == set()
 
 
+def test_immutables_is_compiled(root: Path, tmp_path: Path) -> None:
+    """Without this module, the library would silently use its slower Python code."""
+    run(write_launcher(root, 16_384, tmp_path), "-c", "import immutables._map")
+
+
 def test_reader_agrees_with_python(root: Path, tmp_path: Path) -> None:
     files = (
         "dns/worker/test_native.py",

@@ -139,7 +139,7 @@ def _root(package: Path, debian: Path, tmp_path: Path) -> Iterator[Path]:
         ("chmod 700 $home", "Permission denied"),
         ("chmod 700 $home/lib/python3.*/lib-dynload", "its module ctypes does not work"),
         ("rm $home/lib/python3.*/lib-dynload/_ssl.*", "its module ssl does not work"),
-        ("mv $home /root/python; ln -sf /root/python/bin/python3 $link", "Permission denied"),
+        ("mv $home ~root/python; ln -s ~root/python $home", "Permission denied"),
         ("mv $home /home/python; ln -s /home/python $home", "the service cannot see /home"),
         ("ln -s $python /home/python; ln -sf ../../../home/python $link", "the service cannot see /home"),
         ("""rm $link; printf '#!/bin/sh\\nexec %s "$@"' $python >$link; chmod 755 $link""", "it is a script"),

@@ -55,3 +55,12 @@ def test_no_package_is_built_for_another_machine(tmp_path: Path) -> None:
 @pytest.mark.parametrize("page", ["README.md", "docs/guides/install.md"])
 def test_documentation_names_the_python_of_the_package(page: str) -> None:
     assert f"Python {PYTHON}" in (ROOT / page).read_text()
+
+
+def test_package_trusts_the_authorities_of_the_system(tmp_path: Path) -> None:
+    (tmp_path / "bin").mkdir()
+    (tmp_path / "bin/python3").symlink_to(sys.executable)
+    (tmp_path / "bin/qdns").write_text('#!/bin/sh\necho "$SSL_CERT_DIR"\n')
+    (tmp_path / "bin/qdns").chmod(0o755)
+    launcher = (ROOT / "deploy/debian/launcher.in").read_text().replace("/usr/lib/quorumdns", f"'{tmp_path}'")
+    assert subprocess.check_output(["/bin/sh", "-c", launcher], env={}, text=True) == "/etc/ssl/certs\n"

@@ -2,6 +2,7 @@
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
+#include <semaphore.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <sys/mman.h>
@@ -56,4 +57,13 @@ int gettimeofday(struct timeval *restrict now, void *restrict zone)
     now->tv_sec = precise.tv_sec;
     now->tv_usec = precise.tv_nsec / 1000;
     return 0;
+}
+
+/* Portable builds of Python wait for locks until a time of the wall clock, but the kernel's clock has not moved. */
+int sem_timedwait(sem_t *restrict semaphore, const struct timespec *restrict deadline)
+{
+    struct timespec real = *deadline;
+
+    real.tv_sec -= *ahead_s;
+    return sem_clockwait(semaphore, CLOCK_REALTIME, &real);
 }

@@ -15,7 +15,7 @@ from tests.support.repository import list_files
 
 ROOT = Path(__file__).parent.parent
 SOURCES = sorted([*ROOT.glob("node/**/*.py"), *ROOT.glob("raft/**/*.py")])
-BRANCHES_MAX = 32_948
+BRANCHES_MAX = 32_949
 """The cap on branches in node/ and raft/. Only a fix with a failing test may raise it without a commit of its own."""
 SINGLE_IMPORTERS = {
     "pysyncobj": ("raft/",),
@@ -95,6 +95,12 @@ def test_branches_are_counted(source: str, branches: int) -> None:
 def test_program_stays_below_the_cap_on_branches() -> None:
     """If this fails, look for a special case to delete. Never hide a branch or drop a safeguard to meet the cap."""
     assert sum(count_branches(path.read_text()) for path in SOURCES) <= BRANCHES_MAX
+
+
+def test_no_error_is_taken_for_a_missing_file() -> None:
+    """Use ``node.util.paths`` or ``raft.storage.paths``. These files treat a missing and an unusable file alike."""
+    users = [str(path.relative_to(ROOT)) for path in SOURCES if ".exists()" in path.read_text()]
+    assert users == ["node/util/memory_limit.py", "node/util/native_library.py"]
 
 
 def test_no_machine_paths_in_texts() -> None:

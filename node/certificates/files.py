@@ -5,6 +5,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from node.util.paths import is_dir
+
 if TYPE_CHECKING:
     from cryptography import x509
 
@@ -36,7 +38,7 @@ def load_key_pair(context: ssl.SSLContext, cert: Path, key: Path) -> None:
 def load_authorities(context: ssl.SSLContext, ca: Path) -> None:
     """Make a context trust the CA certificates in a PEM file or a directory, too. Raises ``BadCertificate``."""
     try:
-        if ca.is_dir():
+        if is_dir(ca):
             context.load_verify_locations(capath=ca)
         else:
             context.load_verify_locations(cafile=ca)

@@ -9,6 +9,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from node.certificates.client import refused_certificate, trusting_context
 from node.certificates.files import read_certificates
+from node.util.paths import is_dir
 from raft.consensus.clocks import AGREEMENT_S
 from raft.network.tls import NO_CHECK_TIME
 
@@ -19,7 +20,7 @@ def node_context(ca: Path | str | None, now_ms: int) -> ssl.SSLContext:
     The CAs of the system, or of a directory, are checked by the machine's clock.
     """
     now_s = now_ms / 1000
-    if ca is None or abs(now_s - time.time()) <= AGREEMENT_S or Path(ca).is_dir():
+    if ca is None or abs(now_s - time.time()) <= AGREEMENT_S or is_dir(Path(ca)):
         return trusting_context(ca)
 
     class DateCheckingSocket(ssl.SSLSocket):

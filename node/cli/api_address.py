@@ -183,8 +183,8 @@ def config_path(flag: Path | None, environ: Mapping[str, str]) -> Path | None:
         return flag
     if environ.get("CONF"):
         return Path(environ["CONF"])
-    # Path.is_file raises an error in a folder that the user may not enter, such as the package's /etc/quorumdns.
-    return next((path for path in SEARCH if os.path.isfile(path)), None)  # noqa: PTH113
+    # This passes over a folder that the user may not enter, such as the package's /etc/quorumdns.
+    return next((path for path in SEARCH if path.is_file()), None)
 
 
 def has_config_here() -> bool:

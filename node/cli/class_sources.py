@@ -14,6 +14,7 @@ from typing import Any
 import iso3166
 import maxminddb
 
+from node.util.paths import exists
 from node.util.text import split_list
 from node.zone.class_map import (
     CLASSES_MAX,
@@ -261,7 +262,7 @@ def _read_csv(path: Path, grouping: _Grouping) -> list[Range]:
     for version in "46":
         blocks = path.with_name(f"{match['edition']}-Blocks-IPv{version}.csv")
         try:
-            ranges += _read_rows(blocks, grouping, locations) if blocks.exists() else []
+            ranges += _read_rows(blocks, grouping, locations) if exists(blocks) else []
         except ValueError as error:
             raise ValueError(f"{blocks.name}, {error}") from None
     return ranges

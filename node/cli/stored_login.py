@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from node.cli.errors import os_reason, usage
+from node.util.paths import exists
 
 _LOGIN_FILE = "login.json"
 _CA_FILE = "login-ca.pem"
@@ -71,7 +72,7 @@ def write_login(path: Path, urls: tuple[str, ...], token: str, ca: bytes | None)
 def delete_login(path: Path) -> bool:
     """Delete the stored login, and return whether there was one. Raises ``Failure``."""
     try:
-        existed = path.exists()
+        existed = exists(path)
         path.unlink(missing_ok=True)
         path.with_name(_CA_FILE).unlink(missing_ok=True)
     except OSError as error:

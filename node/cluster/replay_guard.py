@@ -24,6 +24,7 @@ from node.cluster.cluster import Machine
 from node.state import snapshot
 from node.state.state import State
 from node.util.files import replace_file
+from node.util.paths import exists
 from node.util.tasks import start_task
 from node.util.text import pluralize
 from node.util.threads import run_in_own_thread
@@ -176,7 +177,7 @@ def find_repair_source(settings: RaftSettings) -> str | None:
 
 def has_data(settings: RaftSettings) -> bool:
     """Return whether the node has ever run with its data directory."""
-    return settings.data_dir is not None and (settings.data_dir / "journal").exists()
+    return settings.data_dir is not None and exists(settings.data_dir / "journal")
 
 
 def check_data(settings: RaftSettings, keyring: Keyring, wait_s: float = WAIT_S_MAX) -> DataCheck:

@@ -16,6 +16,7 @@ from node.config.schema import LOCAL_TABLES
 from node.config.secret import NODE_PLACEHOLDER, Secret
 from node.config.toml import toml_document
 from node.util.addresses import host_of, is_loopback, join, port_of
+from node.util.paths import is_file
 from node.util.replica_secret import replica_secret
 
 _HEAD = """\
@@ -126,7 +127,7 @@ def shared_files(config: Config, role: str) -> list[Path]:
         for path in paths
         if path.is_relative_to(config.base) and ".." not in path.relative_to(config.base).parts
     )
-    return sorted(path for path in below if path.is_file())
+    return sorted(path for path in below if is_file(path))
 
 
 def content_for_replica(config: Config, path: Path) -> bytes:

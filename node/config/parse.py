@@ -1,7 +1,6 @@
 """Find, parse and validate the file."""
 
 import itertools
-import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -44,7 +43,7 @@ def find(
     if environ.get("CONF"):
         return Path(environ["CONF"]), f"[main] config overridden by envvar CONF: {environ['CONF']}"
     for candidate in search:
-        if os.path.isfile(candidate):  # noqa: PTH113 - Path.is_file raises if the user may not enter the folder
+        if candidate.is_file():  # this passes over a folder that the user may not enter
             return candidate, ""
     looked = ", ".join(str(candidate) for candidate in search)
     raise ConfigError(

@@ -10,6 +10,7 @@ from node.config.machine import created_mark
 from node.config.model import Config
 from node.daemon.settings import NodeSettings, StartError
 from node.util.files import replace_file
+from node.util.paths import exists
 from raft.errors import EXIT_TRY_AGAIN
 
 logger = structlog.get_logger()
@@ -18,7 +19,7 @@ logger = structlog.get_logger()
 def refuse_unfinished_restore(config: Config) -> None:
     """Raise ``StartError`` after an interrupted restore: the node could seed the cluster from the file instead."""
     mark = config.data_dir / RESTORE_MARK
-    if mark.exists():
+    if exists(mark):
         raise StartError(
             f"a restore into {config.data_dir} was interrupted: run `qdns restore FILE` again, with the same backup. "
             f"To start the node without it, delete the file {mark}"
@@ -31,7 +32,7 @@ def refuse_second_cluster(config: Config) -> None:
     If that node started, it would create an empty cluster beside the real one.
     """
     mark = created_mark(config)
-    if mark is not None and mark.exists() and not (config.data_dir / "journal").exists():
+    if mark is not None and exists(mark) and not exists(config.data_dir / "journal"):
         raise StartError(
             f"{config.node.name} has lost its data in {config.data_dir}, unless its volume is not mounted yet. "
             f"If the data is lost, run `qdns node replace {config.node.name}` on another node, and follow the steps "
@@ -43,7 +44,7 @@ def refuse_second_cluster(config: Config) -> None:
 def mark_created(settings: NodeSettings) -> None:
     """Write the file for ``refuse_second_cluster``, once the first node has a journal."""
     mark = created_mark(settings.config)
-    if mark is None or not settings.raft.may_bootstrap or mark.exists():
+    if mark is None or not settings.raft.may_bootstrap or exists(mark):
         return
     text = b"This node has created its cluster. While this file exists, it does not start without its data.\n"
     try:

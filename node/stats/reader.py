@@ -15,6 +15,7 @@ from msgspec import Meta, Struct
 from node.stats.database import ALL_ZONES, FILE_NAME, OPEN, TIERS, Tier, Topic
 from node.stats.samples import DAY_S, Sample
 from node.stats.top_keys import KEYS_MAX
+from node.util.paths import exists
 from node.util.text import PATTERN_CHARACTERS_MAX, Glob, pluralize
 
 if TYPE_CHECKING:
@@ -89,7 +90,7 @@ def read_report(directory: Path, node: str, question: TrafficQuestion, *, is_pau
             connection.execute("BEGIN")  # a minute that moves between tiers meanwhile would count twice
             return _Reader(connection, question).read(node, is_paused=is_paused)
     except (sqlite3.Error, OSError, ValueError) as error:
-        reason = f"its statistics cannot be read: {error}" if path.exists() else "it has no statistics yet"
+        reason = f"its statistics cannot be read: {error}" if exists(path) else "it has no statistics yet"
         return Report(node, error=reason)
 
 

@@ -14,6 +14,7 @@ from node.stats import database
 from node.stats.database import ALL_ZONES, OPEN, OPEN_STEP_S, RECENT_MAX, TIERS, Topic
 from node.stats.samples import DAY_S, NO_ZONE, Counts, Sample
 from node.stats.top_keys import KEYS_MAX, TopKeys, fair_share
+from node.util.paths import exists
 
 ZONE_KEYS_MAX = 20_000
 """Keys that the tables of all zones share in one period."""
@@ -97,7 +98,7 @@ class Store:
         with self._lock:
             batch, self._batch = self._batch, _Batch()
         try:
-            if not self._path.exists():  # a deleted file would take writes without an error
+            if not exists(self._path):  # a deleted file would take writes without an error
                 self.close()
             if self._connection is None:
                 self._open()

@@ -29,6 +29,7 @@ from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.exceptions import InvalidHeader
 
 from node.util.host_lookup import find_addresses, forget_addresses
+from node.util.paths import is_dir
 
 _PIECE_BYTES = 65_536
 _HEAD_BYTES_MAX = 64 * 1024
@@ -133,7 +134,7 @@ def _load_context(versions: tuple[tuple[str, int], ...]) -> ssl.SSLContext:
     context.verify_flags = ssl.VERIFY_X509_TRUSTED_FIRST | ssl.VERIFY_X509_PARTIAL_CHAIN  # as for health checks
     for path, _changed_ns in versions:
         with contextlib.suppress(OSError):  # one damaged file must not stop the requests that do not need it
-            if Path(path).is_dir():
+            if is_dir(Path(path)):
                 context.load_verify_locations(capath=path)
             else:
                 context.load_verify_locations(cafile=path)

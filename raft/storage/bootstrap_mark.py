@@ -14,6 +14,7 @@ from typing import Final
 from raft.consensus.member_tracker import MemberTracker
 from raft.errors import EXIT_WRONG_SETUP, RaftError, exit_code_of
 from raft.settings import RaftSettings
+from raft.storage.paths import exists
 from raft.storage.stored_log import open_stored_log
 
 FILE_NAME: Final = "bootstrap"
@@ -26,7 +27,7 @@ def require_empty_voter(settings: RaftSettings) -> None:
     assert settings.data_dir is not None
     if settings.role != "voter" or not settings.may_bootstrap:
         problem = "only joins a cluster and cannot create one: run this on a voter whose file lists the initial members"
-    elif not (settings.data_dir / "journal").exists():  # a directory that root creates is useless for the node
+    elif not exists(settings.data_dir / "journal"):  # a directory that root creates is useless for the node
         problem = f"has no journal in {settings.data_dir}: start the node first"
     elif _has_entries(settings):
         problem = (
@@ -56,7 +57,7 @@ def request_bootstrap(settings: RaftSettings, timeout_s: float = TAKE_TIMEOUT_S)
             try:
                 os.fchmod(file.fileno(), 0o644)
                 fcntl.flock(file, fcntl.LOCK_EX)
-                while path.exists() and time.monotonic() < deadline_s:
+                while exists(path) and time.monotonic() < deadline_s:
                     time.sleep(_POLL_S)
             finally:
                 is_withdrawn = _remove(path)

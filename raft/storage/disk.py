@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
+from raft.storage.paths import exists
 from raft.storage.set_aside import LOG_FILES, set_aside
 
 _FILE_MODE: Final = 0o600
@@ -187,7 +188,7 @@ class RealDisk:
         source.replace(target)
 
     def remove(self, path: Path) -> None:
-        if path.exists():  # on a read-only disk, even removing a missing file fails
+        if exists(path):  # on a read-only disk, even removing a missing file fails
             path.unlink(missing_ok=True)
 
     def sync_directory(self, path: Path) -> None:

@@ -10,6 +10,7 @@ from raft.errors import EXIT_DISK_FAULT, RaftError
 from raft.membership import MEMBERSHIP
 from raft.storage.commit_file import CommitFile
 from raft.storage.journal_records import BadHeader, Damaged, Entry, Torn, decode_header, replay, scan
+from raft.storage.paths import exists
 from raft.storage.snapshot_file import SnapshotStore
 from raft.storage.stored_log import HEADER_BYTES, OpenFileDisk, StoredLog
 
@@ -74,7 +75,7 @@ def open_salvaged_log(folder: Path, cluster: str) -> Iterator[SalvagedLog]:
         index = 0
         term = 0
         pieces = None
-        if (path := folder / "snapshot").exists():
+        if exists(path := folder / "snapshot"):
             try:
                 disk = OpenFileDisk(files.enter_context(path.open("rb")).fileno())
                 snapshot = SnapshotStore(path, cluster, disk).read()

@@ -15,6 +15,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from raft.storage.paths import exists
+
 FOLDER: Final = "set-aside"
 LOG_FILES: Final = ("commit", "snapshot", "journal")
 """The files with the replicated data.
@@ -113,7 +115,7 @@ def _was_interrupted(data_dir: Path, newest: SetAsideCopy, names: Collection[str
     """Return whether an earlier call has made this copy, but has not emptied the directory."""
     # Only ``empty`` links all files. A second copy would lack the files that have left already.
     return "journal" in names and all(
-        (newest.path / name).exists() and (newest.path / name).samefile(data_dir / name) for name in names
+        exists(newest.path / name) and (newest.path / name).samefile(data_dir / name) for name in names
     )
 
 
@@ -140,7 +142,7 @@ def _copy_file(source: Path, target: Path, *, may_link: bool) -> None:
     elif may_link:
         with suppress(OSError):  # some file systems have no hard links
             target.hardlink_to(source)
-    if not target.exists():
+    if not exists(target):
         # A node needs space for another journal to cut it, and to go on after a full disk.
         if shutil.disk_usage(target.parent).free < 2 * source.stat().st_size:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))

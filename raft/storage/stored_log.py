@@ -14,6 +14,7 @@ from raft.state_machine import BadSnapshot, StateMachine
 from raft.storage.commit_file import CommitFile
 from raft.storage.disk import RealDisk
 from raft.storage.journal_records import Entry, read_header, replay
+from raft.storage.paths import exists
 from raft.storage.snapshot_file import SnapshotStore
 
 HEADER_BYTES = 8192
@@ -82,7 +83,7 @@ def open_stored_log(settings: RaftSettings) -> Iterator[StoredLog]:
     # The journal comes first: a node cuts it only after it has written the snapshot that covers the cut entries.
     committed = _read_committed(settings, settings.data_dir)
     path = settings.data_dir / "snapshot"
-    if not path.exists():
+    if not exists(path):
         yield _join(settings, committed, 0, None)
         return
     with path.open("rb") as file:

@@ -25,6 +25,7 @@ from node.cli.options import client_options, output_options
 from node.cli.output import Printer, size, write_stderr
 from node.cli.session import Session
 from node.cli.times import grouped
+from node.util.paths import is_dir, is_file
 from node.util.progress import show_progress
 from node.util.shell import quote_word
 from node.util.times import to_datetime
@@ -44,7 +45,7 @@ def save(path: Path, fetch: Fetch) -> "tuple[BackupHeader, SnapshotSummary, int]
 
     Raises ``Failure`` if that fails. A regular file at ``path`` then stays unchanged.
     """
-    if path.is_dir():
+    if is_dir(path):
         raise usage(f"{path} is a directory", "qdns backup create FILE")
     with _write_errors(path), replacing(path, PRIVATE) as file:
         if not file.readable():  # a device or pipe
@@ -177,7 +178,7 @@ def create_backup(session: Session, file: Path, node: str | None, stale: bool, d
 def _refuse_overwrite(file: Path) -> None:
     """Raise ``Failure`` if the file has content: after a mishap, it may be the last good copy of the data."""
     with _write_errors(file):
-        if file.is_file() and file.stat().st_size:
+        if is_file(file) and file.stat().st_size:
             message = f"{file} already exists, and may have data that the new backup lacks"
             raise Failure(message, ExitCode.CONFLICT, hint="with --stale or --data, use a new file name")
 

@@ -16,6 +16,7 @@ from node.cli.main import Group
 from node.cli.options import NO_COLOR, VERBOSE, output_options
 from node.cli.output import Column, Json
 from node.cli.session import Session
+from node.util.paths import exists, is_file
 from node.util.text import pluralize
 
 COLUMNS = (
@@ -58,10 +59,10 @@ def _with_ca(function: Callable[..., None]) -> Callable[..., Any]:
 
 def _open_ca(directory: Path | None, ca_key: Path | None) -> CaDirectory:
     if directory is None:
-        is_installed = not Path(CONFIG_NAME).exists() and os.access(Path(HOME, CONFIG_NAME), os.R_OK)
+        is_installed = not exists(Path(CONFIG_NAME)) and os.access(Path(HOME, CONFIG_NAME), os.R_OK)
         directory = Path(HOME) if is_installed else Path()
     path = directory / CONFIG_NAME
-    if not path.is_file():
+    if not is_file(path):
         raise usage(
             f"{path} does not exist; run this in the directory that qdns init created", "--directory DIR"
         )
@@ -87,7 +88,7 @@ def list_certificates(session: Session, directory: Path | None) -> None:
     rows: list[Json] = []
     for node in ca.nodes:
         path = ca.files(node).cert
-        if path.exists():
+        if exists(path):
             row = {"valid_until": ca.expiry_date(node), "revoked": ca.is_revoked(node), "file": str(path)}
         elif ca.is_online:
             continue  # each node has only its own

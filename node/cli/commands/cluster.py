@@ -22,6 +22,7 @@ from node.cli.options import complete_nodes, daemon_options
 from node.cli.output import write_stderr
 from node.cli.session import Session
 from node.cli.status_view import split_replicas
+from node.util.paths import exists
 
 FOLLOW_S = 0.2
 LOG_LINES = 20
@@ -254,7 +255,7 @@ def logs(session: Session, node: str | None, follow: bool, lines: int) -> None:
 
 
 def _log_size(member: LocalNode) -> int:
-    return member.program.log_path.stat().st_size if member.program.log_path.exists() else 0
+    return member.program.log_path.stat().st_size if exists(member.program.log_path) else 0
 
 
 def _print_new_lines(session: Session, member: LocalNode, position: int, width: int) -> int:

@@ -18,6 +18,7 @@ from node.cli.output import Column, Json, Printer, field_column, report, write_s
 from node.cli.session import Session
 from node.cli.times import until, utc_minute
 from node.cli.writes import write_options, yes_option
+from node.util.paths import exists
 from node.util.progress import show_progress
 from node.util.shell import quote_word
 from node.util.text import format_seconds
@@ -288,7 +289,7 @@ def import_key(session: Session, zone: str, files: tuple[Path, ...], nsec3: bool
     for path in paths:
         private_key = _read_key(path)
         beside = path.with_suffix(_PUBLIC_SUFFIX)
-        has_public = path.suffix == _PRIVATE_SUFFIX and beside.exists()
+        has_public = path.suffix == _PRIVATE_SUFFIX and exists(beside)
         keys.append(
             {
                 "name": path.name,

@@ -55,6 +55,7 @@ from node.config.secret import SecretError
 from node.util.addresses import API_PORT, host_of, is_host_name, parse_node_address, port_of, source_address
 from node.util.http_client import ConnectionPool, HttpError, Limits, fetch
 from node.util.join_token import JoinTokenText, ca_certificates, pin_of
+from node.util.paths import exists, is_file
 from node.util.text import pluralize
 from raft.formats import FORMAT, OLDEST_FORMAT
 from raft.network.certificates import key_pem
@@ -239,7 +240,7 @@ def _has_written_files(installation: Installation, token: JoinTokenText) -> bool
         text = installation.config_path.read_text()
     except OSError, UnicodeDecodeError:
         return False
-    return _token_line(token) in text or (installation.directory / ATTEMPT_NAME).exists()
+    return _token_line(token) in text or exists(installation.directory / ATTEMPT_NAME)
 
 
 def _start_again(installation: Installation, name: str, voter_address: str, token: JoinTokenText) -> None:
@@ -251,7 +252,7 @@ def _start_again(installation: Installation, name: str, voter_address: str, toke
         installation.start()
         installation.wait_ready(name)
     except Failure:
-        if (installation.directory / ATTEMPT_NAME).exists():
+        if exists(installation.directory / ATTEMPT_NAME):
             with contextlib.suppress(Failure):
                 voter = ContactVoter(voter_address, token)
                 write_stderr(_cancel(installation, voter, token, name, [installation.config_path]))
@@ -273,7 +274,7 @@ def _join(
         installation.require_free_ports(machine, dns_port)
 
     attempt_path = installation.directory / ATTEMPT_NAME
-    is_repeated = attempt_path.exists()
+    is_repeated = exists(attempt_path)
     if not is_repeated:
         write_new({attempt_path: NewFile(secrets.token_hex(32).encode(), PRIVATE)})
     credentials = _credentials(installation, token)
@@ -378,7 +379,7 @@ def _leftovers(files: dict[Path, NewFile], name: str) -> Iterator[Path]:
     """
     for path, file in files.items():
         is_own_key_or_certificate = path.stem == name and path.suffix in (".key", ".pem")
-        if path.is_file() and (is_own_key_or_certificate or file.content == path.read_bytes()):
+        if is_file(path) and (is_own_key_or_certificate or file.content == path.read_bytes()):
             yield path
 
 

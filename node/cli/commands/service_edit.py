@@ -36,6 +36,7 @@ from node.cli.output import Json, report
 from node.cli.session import Session
 from node.cli.terminal import printable
 from node.cli.writes import write_options
+from node.util.paths import exists
 
 TEXT_BYTES_MAX = 1024 * 1024
 NEAR_CHARACTERS_MAX = 60
@@ -139,7 +140,7 @@ class EditedFile:
         try:
             return self._read() == self._first
         except Failure:
-            return not self.path.exists()
+            return not exists(self.path)
 
     def remove(self) -> None:
         """Remove the file."""

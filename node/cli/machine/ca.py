@@ -20,6 +20,7 @@ from node.cli.machine.atomic_files import (
     write_new,
 )
 from node.util.addresses import certified_hosts
+from node.util.paths import exists
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -59,7 +60,7 @@ class ApiCertificates:
         files = self.files(node)
         if files is None or not self._is_from_cluster(files):
             return None
-        present = self._read(files.cert)[0] if files.cert.exists() else None
+        present = self._read(files.cert)[0] if exists(files.cert) else None
         hosts = self._hosts(node, role, present, more_hosts)
         if not hosts:
             return None
@@ -76,14 +77,14 @@ class ApiCertificates:
 
         for node in nodes:
             files = self.files(node)
-            if files is None or not files.cert.exists() or not self._is_from_cluster(files):
+            if files is None or not exists(files.cert) or not self._is_from_cluster(files):
                 continue
             if not is_issued_by(self._read(files.cert)[0], ca):
                 yield node
 
     def _is_from_cluster(self, files: CertificateFiles) -> bool:
         """Check that the certificate is from a CA of the cluster, or missing. Former CAs have the same name."""
-        if not files.cert.exists():
+        if not exists(files.cert):
             return True
         present = self._read(files.cert)[0]
         return any(present.issuer == ca.subject for ca in self._read(self._ca))
@@ -167,7 +168,7 @@ class CaDirectory:
     def renew(self, node: str) -> CertificateFiles:
         """Create a new certificate and key for a node; the old ones go to ``old``. Raises ``Failure``."""
         files = self.files(node)
-        if not files.cert.exists():
+        if not exists(files.cert):
             raise Failure(
                 f"{node} has no certificate ({files.cert} is missing)",
                 ExitCode.NOT_FOUND,
@@ -215,7 +216,7 @@ class CaDirectory:
                 ExitCode.NOT_FOUND,
                 hint=f"add its fingerprint to {self.revoked}: openssl x509 -noout -fingerprint -sha256 -in FILE",
             )
-        text = self.revoked.read_bytes() if self.revoked.exists() else REVOKED_HEAD
+        text = self.revoked.read_bytes() if exists(self.revoked) else REVOKED_HEAD
         normalized = _normalize_fingerprints(text)
         added = [digest for digest in fingerprints if digest.encode() not in normalized]
         lines = "".join(f"{digest}  # {node}\n" for digest in added)
@@ -228,7 +229,7 @@ class CaDirectory:
         """Return whether the present certificate of a node is revoked."""
         from raft.network.tls import fingerprint
 
-        if self.revoked is None or not self.revoked.exists():
+        if self.revoked is None or not exists(self.revoked):
             return False
         digest = fingerprint(_read(self.files(node).cert)[0])
         return digest.encode() in _normalize_fingerprints(self.revoked.read_bytes())
@@ -277,7 +278,7 @@ class CaDirectory:
                 ExitCode.CONFLICT,
                 hint=f"install {self.new_ca_key.name} as {self.ca_key} on every voter",
             )
-        issued = [node for node in self.nodes if self.files(node).cert.exists()]
+        issued = [node for node in self.nodes if exists(self.files(node).cert)]
         outdated = [node for node in issued if not is_issued_by(_read(self.files(node).cert)[0], ca)]
         outdated = list(dict.fromkeys([*outdated, *self._apis.nodes_with_old_ca(ca, self.nodes)]))
         if outdated:
@@ -312,7 +313,7 @@ class CaDirectory:
     def _certificates_of(self, node: str) -> Iterator[Path]:
         """Yield the paths of a node's present certificate and of those that it replaced."""
         present = self.files(node).cert
-        if present.exists():
+        if exists(present):
             yield present
         yield from sorted((present.parent / "old").glob(f"{present.stem}-*{present.suffix}"))
 
@@ -357,7 +358,7 @@ class CaDirectory:
                 raise Failure(str(error), ExitCode.CONFLICT, hint="use --ca-key FILE") from None
             raise Failure(
                 str(error),
-                ExitCode.USAGE if self.ca_key.exists() else ExitCode.NOT_FOUND,
+                ExitCode.USAGE if exists(self.ca_key) else ExitCode.NOT_FOUND,
                 hint="run this where the key is stored, or use --ca-key FILE",
             ) from None
 
@@ -371,7 +372,7 @@ def _replace_pair(files: CertificateFiles, present: "x509.Certificate", pair: "K
     serial = f"{present.serial_number:x}"[:16]
     for path in (files.cert, files.key):
         with as_folder_owner(path, base):
-            if path.exists():
+            if exists(path):
                 keep_copy(path, path.parent / "old" / f"{path.stem}-{serial}{path.suffix}")
     _replace(files.cert, NewFile(pair.certificate), base)
     _replace(files.key, NewFile(pair.key, PRIVATE), base)

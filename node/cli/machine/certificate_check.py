@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Literal
 
 from node.config.errors import Diagnostic
 from node.config.secret import SecretError, advise_privacy
+from node.util.paths import exists
 from node.util.text import pluralize
 
 if TYPE_CHECKING:
@@ -31,7 +32,7 @@ def certificate_problems(config: "Config", environ: Mapping[str, str]) -> Iterat
                 yield _fault(config, str(error), "warning", "secret-missing")
             continue
         # A machine usually has only the files of its own node.
-        if not (is_own or tls.cert.exists()):
+        if not (is_own or exists(tls.cert)):
             continue
         from raft.settings import TlsFiles
 
@@ -60,7 +61,7 @@ def _check_node(config: "Config", node: "Node", files: "TlsFiles") -> Iterator[D
     from raft.identity import NodeIdentity
     from raft.network.tls import WARN_DAYS, check_files, is_world_readable
 
-    missing = [path for path in (files.authority, files.certificate, files.key) if not path.exists()]
+    missing = [path for path in (files.authority, files.certificate, files.key) if not exists(path)]
     if missing:
         yield _missing(config, node.name, missing[0])
         return

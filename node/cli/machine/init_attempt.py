@@ -15,6 +15,7 @@ import msgspec
 
 from node.cli.machine.atomic_files import PRIVATE, NewFile, remove_files, unwritable
 from node.util.files import sync_folder
+from node.util.paths import exists
 
 INIT_ATTEMPT: Final = "init-attempt"
 INIT_WRITTEN: Final = "init-written"
@@ -45,7 +46,7 @@ def recover_attempt(config_path: Path, options: str) -> InitAttempt | None:
     The files of an incomplete attempt are removed, except those whose content has changed since.
     """
     directory = config_path.parent
-    if config_path.exists():
+    if exists(config_path):
         note_written(directory)
         attempt = _read(directory / INIT_WRITTEN)
         return attempt if attempt is not None and attempt.options == options else None
@@ -66,7 +67,7 @@ def recover_attempt(config_path: Path, options: str) -> InitAttempt | None:
 
 def note_written(directory: Path) -> None:
     """Keep later attempts from removing the files. Call it before anything uses them. Raises ``Failure``."""
-    if not (directory / INIT_ATTEMPT).exists():
+    if not exists(directory / INIT_ATTEMPT):
         return
     try:
         (directory / INIT_ATTEMPT).rename(directory / INIT_WRITTEN)

@@ -45,6 +45,7 @@ from node.util.addresses import (
     source_address,
 )
 from node.util.field_types import WORD
+from node.util.paths import exists, is_dir
 from node.util.shell import quote_word
 from raft.storage.set_aside import data_names
 
@@ -233,9 +234,7 @@ class Installation:
 
         If the node is not started, this only prints the command, because each backup would fail.
         """
-        has_timer = (
-            self.uses_systemd and BACKUP_HOME.is_dir() and systemctl("cat", BACKUP_TIMER).returncode == 0
-        )
+        has_timer = self.uses_systemd and is_dir(BACKUP_HOME) and systemctl("cat", BACKUP_TIMER).returncode == 0
         if not has_timer or check_config(self.config_path.read_text(), self.directory).node.role != "voter":
             return
         command = f"systemctl enable --now {BACKUP_TIMER}"
@@ -282,7 +281,7 @@ class Installation:
     def require_unused(self, machine: LocalMachine) -> None:
         """Refuse to set up a node over the files or data of another one. Raises ``Failure``."""
         data_dir = self.data_root / machine.name
-        if self.config_path.exists():
+        if exists(self.config_path):
             raise Failure(
                 f"this machine already has a node: {self.config_path} exists",
                 ExitCode.CONFLICT,

@@ -10,6 +10,7 @@ from node.cli.errors import ExitCode, Failure, os_reason
 from node.cli.machine.atomic_files import as_folder_owner
 from node.cli.output import write_stderr
 from node.dns.worker.process import stop_orphans
+from node.util.paths import exists
 from raft.errors import DataInUse, RaftError
 from raft.storage.disk import RealDisk
 from raft.storage.set_aside import FOLDER, LOCK_NAME, data_names, set_aside
@@ -86,7 +87,7 @@ def write_backup(
     from raft.storage.salvage import open_salvaged_log
 
     try:
-        if not (files := [path for name in ("journal", "snapshot") if (path := folder / name).exists()]):
+        if not (files := [path for name in ("journal", "snapshot") if exists(path := folder / name)]):
             hint = f"name a data directory, or a folder in its {FOLDER}"
             raise Failure(f"{folder} has no journal and no snapshot", ExitCode.NOT_FOUND, hint=hint)
         # A restore raises the serials by the age of the backup, so that is the age of the data.

@@ -19,6 +19,7 @@ from node.migrate.sources.source import (
     SourceZoneBuilder,
     file_line,
 )
+from node.util.paths import exists, is_dir
 from node.zone.files.zone_file import Dialect
 
 DEPTH_MAX = 8
@@ -96,10 +97,10 @@ class _Server:
         name = setting.values[0]
         pattern = source.locate(self.root, name, folder)
         # A missing folder may not have been copied, so it is reported even for a pattern.
-        missing = [] if pattern.parent.exists() else [pattern]
-        for path in source.find_included(pattern / "*" if pattern.is_dir() else pattern) or missing:
+        missing = [] if exists(pattern.parent) else [pattern]
+        for path in source.find_included(pattern / "*" if is_dir(pattern) else pattern) or missing:
             try:
-                if not path.is_dir():
+                if not is_dir(path):
                     self._read(path, depth + 1)
             except OSError as error:
                 self.unread.append((Skipped(str(path), f"cannot be included: {os_reason(error)}"), setting))
@@ -136,7 +137,7 @@ def _read_zone(server: _Server, name: str, settings: _Item) -> SourceZone | Skip
     path = source.locate(server.root, file, storage)
 
     try:
-        if not path.exists() and not file.startswith("/") and (server.folder / file).exists():
+        if not exists(path) and not file.startswith("/") and exists(server.folder / file):
             path = server.folder / file
         text = server.files.read_zone_file(path)
     except OSError as error:
@@ -183,7 +184,7 @@ def _iter_losses(server: _Server, settings: _Item) -> Iterator[Loss]:
     default = server.find("template", "default")
     if default is None:
         is_part = server.path.name != "knot.conf" and "server" not in server.sections
-        if is_part and (server.folder / "knot.conf").exists():
+        if is_part and exists(server.folder / "knot.conf"):
             kind = "the default template may be in another file: import knot.conf"
             yield Loss(kind, str(server.path), "no default template")
         for _, include in server.unread:

@@ -12,6 +12,7 @@ from node.cli.errors import os_reason, usage
 from node.cli.zone_files import resolve_links
 from node.migrate.sources import source
 from node.migrate.sources.source import Found, Loss, Skipped, SourceOptions, SourceZone
+from node.util.paths import exists, is_file
 from node.util.shell import quote_word
 from node.zone.files import zone_file
 from node.zone.name import from_text
@@ -101,7 +102,7 @@ class _Server:
         if name.startswith("/"):
             return source.under(self.root, name)
         beside = self.folder / name
-        return beside if beside.exists() and not (self.directory / name).exists() else self.directory / name
+        return beside if exists(beside) and not exists(self.directory / name) else self.directory / name
 
     def _read(self, path: Path, parent: str) -> list[Statement]:
         real_path = resolve_links(path)
@@ -247,7 +248,7 @@ def _iter_view_losses(server: _Server, view: Statement) -> Iterator[Loss]:
     unread = _select(server.options + view.block, "include")
     if not server.options:
         unread += _select(server.statements, "include")
-        if server.path.name != "named.conf" and (server.folder / "named.conf").exists():
+        if server.path.name != "named.conf" and exists(server.folder / "named.conf"):
             yield Loss("the options are in another file: import named.conf", str(server.path), "no options")
     yield from map(_unread_loss, unread)
 
@@ -310,7 +311,7 @@ def _read_zone(
             losses += (Loss(source.RESTRICTED, rule.place, str(rule)),)
 
     journal = server.locate(own["journal"].value) if "journal" in own else path.with_name(f"{path.name}.jnl")
-    if journal.is_file() and not _has_all_changes(server, name, text, include, journal):
+    if is_file(journal) and not _has_all_changes(server, name, text, include, journal):
         kind = "the newest updates are only in the journal: run rndc sync -clean, and copy the files again"
         losses += (Loss(kind, zone.place, str(journal)),)
     return SourceZone(name, text, str(path), include, tuple(dict.fromkeys(notes)), losses, needs_soa=True)

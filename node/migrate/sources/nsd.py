@@ -9,6 +9,7 @@ from pathlib import Path
 from node.cli.errors import os_reason, usage
 from node.migrate.sources import source
 from node.migrate.sources.source import Found, Loss, Setting, Skipped, SourceOptions, SourceZone, file_line
+from node.util.paths import exists, is_file
 from node.zone.files.zone_file import Dialect
 
 DEPTH_MAX = 10
@@ -104,7 +105,7 @@ class _Server:
             if name != include.values[0]:  # braces make a pattern, and for NSD a pattern need not match
                 paths = [path for path in paths if os.path.lexists(path)]
             # A missing folder may not have been copied, so it is reported even for a pattern.
-            yield from paths or ([] if pattern.parent.exists() else [pattern])
+            yield from paths or ([] if exists(pattern.parent) else [pattern])
 
 
 def _expand_braces(include: Setting) -> list[str]:
@@ -159,7 +160,7 @@ def read_nsd_conf(path: Path, options: SourceOptions) -> Found:
     candidates = [
         source.locate(server.root, name, server.directory) for name in ([given] if given else _ZONE_LISTS)
     ]
-    zone_list = next((candidate for candidate in candidates if candidate.is_file()), None)
+    zone_list = next((candidate for candidate in candidates if is_file(candidate)), None)
     added = [] if zone_list is None or not server.patterns else list(_iter_added_zones(server, zone_list))
     if zone_list is None and server.patterns:
         # NSD creates the list with the first added zone, so a server with other primary zones may have none.

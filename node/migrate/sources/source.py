@@ -18,6 +18,7 @@ import msgspec
 from node.cli.errors import usage
 from node.cli.key_files import decode_text
 from node.cli.zone_files import FILE_BYTES_MAX, is_within_reach, resolve_links
+from node.util.paths import exists
 from node.zone.files.zone_file import Dialect, Include, ProblemKind, ZoneFilePosition, open_text
 from node.zone.files.zone_file_entries import IncludeLimit, TooManyIncludes
 from node.zone.name import fold_name
@@ -234,7 +235,7 @@ def includes(*folders: Path, root: Path | None = None) -> Include:
         if "\0" in name:
             raise OSError(0, "a file name cannot contain a NUL character")
         paths = [under(root, name)] if name.startswith("/") else [folder / name for folder in folders]
-        path = resolve_links(next((candidate for candidate in paths if candidate.exists()), paths[0]))
+        path = resolve_links(next((candidate for candidate in paths if exists(candidate)), paths[0]))
         # Otherwise a zone file could publish other files of this machine, or quote them in an error.
         if not any(path.is_relative_to(resolve_links(folder)) for folder in folders):
             raise OSError(0, f"it is outside of {', '.join(map(str, dict.fromkeys(folders)))}")
@@ -294,7 +295,7 @@ def find_included(pattern: Path) -> list[Path]:
 
     Raises ``Failure`` if the pattern matches too much.
     """
-    if not any(character in str(pattern) for character in "*?[") or pattern.exists():
+    if not any(character in str(pattern) for character in "*?[") or exists(pattern):
         return [pattern]
     if "\0" in str(pattern):
         return []

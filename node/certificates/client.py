@@ -30,9 +30,17 @@ def _cached_context(ca: Path | None, _changed_ns: int) -> ssl.SSLContext:
     return _new_client_context(ca)
 
 
+def system_context() -> ssl.SSLContext:
+    """Return a new client context that trusts the CAs of the system."""
+    context = ssl.create_default_context()
+    # The strict default refuses a CA without key usage or key identifiers, as many companies have.
+    context.verify_flags = ssl.VERIFY_X509_TRUSTED_FIRST
+    return context
+
+
 def _new_client_context(ca: Path | None) -> ssl.SSLContext:
     if ca is None:
-        return ssl.create_default_context()
+        return system_context()
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     load_authorities(context, ca)
     return context

@@ -13,6 +13,7 @@ from functools import partial
 
 from aiosmtplib import SMTP, SMTPException, SMTPResponseException
 
+from node.certificates.client import system_context
 from node.notify.settings import Mail
 from node.util.host_lookup import forget_addresses
 from node.util.threads import look_up_host, run_in_own_thread
@@ -34,7 +35,7 @@ async def connect_to_server(channel: Mail, deadline_s: float) -> SMTP:
         addresses = (await look_up_host(channel.host, socket.SOCK_STREAM))[:_ADDRESSES_MAX]
         tls = None
         if channel.tls != "none":
-            tls = await run_in_own_thread("the CAs of the system", ssl.create_default_context)
+            tls = await run_in_own_thread("the CAs of the system", system_context)
 
     waiting = [partial(_connect_to_address, channel, *address, tls, deadline_s) for address in addresses]
     head_start_s = min(HEAD_START_S, ALL_STARTED_S / len(waiting))

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from raft.storage.paths import exists
+from raft.storage.paths import exists, is_dir
 
 FOLDER: Final = "set-aside"
 LOG_FILES: Final = ("commit", "snapshot", "journal")
@@ -57,7 +57,7 @@ class SetAsideCopy:
 
 def data_names(data_dir: Path) -> list[str]:
     """Return the sorted names in a data directory; none if it counts as empty. Raises ``OSError``."""
-    if not data_dir.is_dir():
+    if not is_dir(data_dir):
         return []
     return sorted(path.name for path in data_dir.iterdir() if path.name not in _STAYING)
 
@@ -65,7 +65,7 @@ def data_names(data_dir: Path) -> list[str]:
 def list_copies(data_dir: Path) -> list[SetAsideCopy]:
     """Return the complete copies, oldest first. Raises ``OSError``."""
     folder = data_dir / FOLDER
-    matches = [_NAME.fullmatch(path.name) for path in folder.iterdir()] if folder.is_dir() else []
+    matches = [_NAME.fullmatch(path.name) for path in folder.iterdir()] if is_dir(folder) else []
     copies = [SetAsideCopy(int(match[1]), match[2], folder / match[0]) for match in matches if match]
     return sorted(copies, key=lambda copy: copy.number)
 

@@ -204,3 +204,12 @@ def test_emptying_works_without_hard_links(tmp_path: Path, monkeypatch: pytest.M
     fill(tmp_path)
     assert contents(set_aside(tmp_path, "manual", empty=True)) == FILES
     assert data_names(tmp_path) == []
+
+
+@pytest.mark.parametrize("read", [data_names, list_copies])
+def test_folder_that_cannot_be_reached_does_not_count_as_empty(tmp_path: Path, monkeypatch, read) -> None:
+    fill(tmp_path)
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "stat", Mock(side_effect=PermissionError(errno.EACCES, "Permission denied")))
+        with pytest.raises(PermissionError):
+            read(tmp_path)

@@ -737,3 +737,16 @@ def test_peers_rows(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> No
     assert rows["ns4"]["state"] == "unreachable"
     assert "connection refused 127.0.0.1:1" in rows["ns4"]["error"]
     assert "timed out" in rows["ns3"]["error"]
+
+
+def test_refusal_of_a_missing_host_is_not_taken_for_an_earlier_response(cluster: FakeCluster) -> None:
+    async def go() -> bytes:
+        server = ApiServer(SETTINGS, cluster.context())
+        await server.start()
+        requests = b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\nGET /healthz HTTP/1.1\r\n\r\n"
+        try:
+            return await exchange(server.addresses[0], requests)
+        finally:
+            await server.stop()
+
+    assert not asyncio.run(go()).startswith(b"HTTP/1.1 400")

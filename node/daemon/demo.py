@@ -41,7 +41,6 @@ class Demo:
         """Stop listening."""
         for server in self._servers:
             server.close()
-            server.abort_clients()  # or the next line would wait for them
             await server.wait_closed()
         self._servers.clear()
 

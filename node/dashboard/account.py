@@ -12,9 +12,11 @@ from node.api.http.http_types import Compute, Proposal, Reply, Request
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.v1.responses import write_response
 from node.api_types.times import format_time
-from node.dashboard.layout import form, form_token, page, redirect_after, render_page
+from node.dashboard.layout import form, page, render_page
 from node.dashboard.login import count_attempt
+from node.dashboard.results import redirect_after
 from node.dashboard.roles import role_of
+from node.dashboard.sent_forms import form_token
 from node.state.model.command import Command
 from node.state.model.command_types import PutUser, RevokeUserTokens
 from node.state.state import UserState

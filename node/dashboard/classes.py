@@ -8,10 +8,11 @@ from node.api.http.json_encoding import as_dict
 from node.api.http.problem_details import Problem
 from node.api.v1 import classes
 from node.api.v1.classes import CLASSES
-from node.dashboard.layout import form, page, redirect_after, render_page
+from node.dashboard.layout import form, page, render_page
 from node.dashboard.object_forms import read_action
 from node.dashboard.paging import read_page
 from node.dashboard.preview import call_api, propose_or_preview, read_fields, read_numbers
+from node.dashboard.results import redirect_after
 from node.state.apply.classes import iter_class_rrsets
 from node.state.model.class_types import ClientClass
 from node.util.fields import options

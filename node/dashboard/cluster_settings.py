@@ -6,8 +6,9 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request
 from node.api.http.problem_details import Problem
 from node.api.v1.settings import delete_oidc, put_oidc, put_settings, show_oidc, show_settings
-from node.dashboard.layout import form, page, redirect_after, render_page
+from node.dashboard.layout import form, page, render_page
 from node.dashboard.preview import call_api, read_fields
+from node.dashboard.results import redirect_after
 from node.state.apply.settings import SETTINGS, cluster_settings
 from node.state.model.settings_types import ClusterSettings, Oidc
 from node.util.fields import keys_of, to_data

@@ -8,7 +8,7 @@ from node.api.http.http_types import Identity, Proposal, Request
 from node.api.http.problem_details import Problem
 from node.api.v1.overrides import find_endpoints, without_covered
 from node.api.v1.responses import write_response
-from node.dashboard.layout import redirect_with_message
+from node.dashboard.results import redirect_with_message
 from node.health.selection import WITHDRAWN
 from node.health.service import Override
 from node.health.terms import OverrideKind

@@ -16,8 +16,9 @@ from node.api_types.node_status import NodeStatus
 from node.api_types.problem_summary import reported_leader
 from node.cluster.peers import PeerAnswer
 from node.dashboard.badges import Badge
-from node.dashboard.layout import form, page, redirect_with_message, render_page
+from node.dashboard.layout import form, page, render_page
 from node.dashboard.preview import call_api, show_after
+from node.dashboard.results import redirect_with_message
 from node.monitoring.cluster_status import node_rows
 from node.monitoring.replication_history import STEP_S, STEPS, Lags, merge_lags
 from node.monitoring.upgrade_status import upgrade_status

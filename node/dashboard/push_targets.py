@@ -9,10 +9,11 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request
 from node.api.http.problem_details import Problem
 from node.api.v1 import push
-from node.dashboard.layout import form, page, redirect_after, render_page
+from node.dashboard.layout import form, page, render_page
 from node.dashboard.object_forms import fields_by_name, find_edited, read_action, read_with_secrets
 from node.dashboard.paging import read_page
 from node.dashboard.preview import call_api
+from node.dashboard.results import redirect_after
 from node.state.model.command_types import TARGET_KEYS, Target
 from node.util.fields import keys_of
 from node.util.shell import quote_word

@@ -12,10 +12,11 @@ from node.api.http.problem_details import Problem
 from node.api.v1.notify import RECEIVERS, delete_notify, patch_notify, put_notify, send_test
 from node.api_types.field_types import Row
 from node.config.schema import RECEIVER_KEYS, NotifyTable
-from node.dashboard.layout import form, page, redirect_after, render_page
+from node.dashboard.layout import form, page, render_page
 from node.dashboard.object_forms import fields_by_name, find_edited, read_action, read_with_secrets
 from node.dashboard.preview import call_api
 from node.dashboard.receiver_forms import RECEIVER_FORMS, find_form_key
+from node.dashboard.results import redirect_after
 from node.state.apply.sealed_tables import RECEIVER
 from node.state.model.command_types import purpose
 from node.util.fields import keys_of

@@ -13,9 +13,10 @@ from node.api.http.request_body import read_model
 from node.api.v1.bulk import propose_plan, try_plan
 from node.api.v1.models import RecordsBody
 from node.api.v1.records import plan_records
-from node.dashboard.layout import form, page, redirect_after, render_page
+from node.dashboard.layout import form, page, render_page
 from node.dashboard.preview import consent_fields, list_advice
 from node.dashboard.record_fields import read_seconds
+from node.dashboard.results import redirect_after
 
 CHANGES_SHOWN = 200
 _TEXTS = ("data", "type", "zone", "name", "new_data", "plan")

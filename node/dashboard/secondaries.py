@@ -8,9 +8,10 @@ from node.api.http.names import read_name
 from node.api.v1.catalogs import CATALOGS, survey_page
 from node.api.v1.secondary_zones import promote_zone, put_source, refresh_zone
 from node.api_types.builders.zones import source_row
-from node.dashboard.layout import form, page, redirect_after, render_page, url_part
+from node.dashboard.layout import form, page, render_page, url_part
 from node.dashboard.object_forms import find_edited, read_action
 from node.dashboard.preview import call_api, propose_or_preview, read_fields
+from node.dashboard.results import redirect_after
 from node.dashboard.zones import read_field
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.model.secondary_types import SecondaryZone

@@ -14,9 +14,10 @@ from node.api.v1.tsig import TSIG_KEYS, delete_tsig, patch_tsig, put_tsig
 from node.api_types.field_types import Row
 from node.api_types.tsig import TsigTestResult
 from node.config.schema import TsigTable
-from node.dashboard.layout import form, page, redirect_after, render_page
+from node.dashboard.layout import form, page, render_page
 from node.dashboard.object_forms import find_edited, read_action, read_with_secrets
 from node.dashboard.preview import call_api, show_after
+from node.dashboard.results import redirect_after
 from node.util.fields import keys_of
 from node.zone.name import try_encode_labels
 

@@ -12,9 +12,10 @@ from node.api.v1.responses import write_response
 from node.api.v1.tokens import has_no_other_way, require_not_file_token
 from node.api.v1.users import iter_user_statuses
 from node.dashboard.account import read_password
-from node.dashboard.layout import form, page, redirect_after, render_page
+from node.dashboard.layout import form, page, render_page
 from node.dashboard.paging import read_page
 from node.dashboard.preview import propose_or_preview, read_numbers
+from node.dashboard.results import redirect_after
 from node.dashboard.roles import read_scopes, role_of, role_picker
 from node.state.apply.users import USER
 from node.state.model.command_types import PutUser, RevokeUserTokens

@@ -21,7 +21,7 @@ from node.api.v1.rrsets import alias_addresses
 from node.api_types.field_types import Row
 from node.dashboard import record_fields
 from node.dashboard.badges import Badge
-from node.dashboard.layout import form, page, redirect_after
+from node.dashboard.layout import form, page
 from node.dashboard.paging import PAGE_ROWS, read_page
 from node.dashboard.preview import propose_or_preview, with_accepted_loss
 from node.dashboard.record_edits import RecordLookup, ZoneEdit, record_key
@@ -32,6 +32,7 @@ from node.dashboard.record_fields import (
     read_seconds,
     write_owner,
 )
+from node.dashboard.results import redirect_after
 from node.dashboard.zones import recheck_delegation, render_zone_page, zone_path
 from node.monitoring.delegations import drop_needless_findings
 from node.state.apply.classes import iter_class_rrsets

@@ -12,9 +12,10 @@ from node.api.record_index import count_records
 from node.api.v1 import zone_files
 from node.api.v1.zones import delete_zone, put_zone
 from node.api_types.builders.zones import zone_row
-from node.dashboard.layout import form, page, redirect_after
+from node.dashboard.layout import form, page
 from node.dashboard.preview import call_api, propose_or_preview, with_accepted_loss
 from node.dashboard.record_fields import read_seconds
+from node.dashboard.results import redirect_after
 from node.dashboard.zone_import import import_file
 from node.dashboard.zones import render_zone_page, zone_path
 from node.state.apply.quotas import zone_usage

@@ -12,7 +12,8 @@ import pytest
 
 from node.api.http.routes import ROUTES
 from node.api.server import ApiServer
-from node.dashboard.layout import redirect_with_message, render_problem_page
+from node.dashboard.layout import render_problem_page
+from node.dashboard.results import redirect_with_message
 from node.monitoring.context import Token
 from node.state.apply.tokens import TOKEN
 from node.state.model.command import ChangeZone

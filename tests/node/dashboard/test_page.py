@@ -10,8 +10,9 @@ import pytest
 
 from node.api_types.times import format_time
 from node.dashboard import home
-from node.dashboard.layout import as_sentence, redirect_with_message, time_since
+from node.dashboard.layout import as_sentence, time_since
 from node.dashboard.line_chart import line_chart
+from node.dashboard.results import redirect_with_message
 from node.health.service import Endpoint
 from node.health.terms import PING_ADVICE
 from node.metrics.counters import ProbeSummary

@@ -11,13 +11,13 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Compute, Proposal, Reply, Request
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.v1.responses import write_response
+from node.api_types.field_types import Row
 from node.api_types.times import format_time
 from node.dashboard.layout import form, page, render_page
-from node.dashboard.login import count_attempt
+from node.dashboard.login import count_attempt, leave
 from node.dashboard.results import redirect_after
 from node.dashboard.roles import role_of
 from node.dashboard.sent_forms import form_token
-from node.state.model.command import Command
 from node.state.model.command_types import PutUser, RevokeUserTokens
 from node.state.state import UserState
 from node.util.passwords import hash_password, password_problem
@@ -60,7 +60,7 @@ def get_account(context: ApiContext, request: Request) -> Response:
     )
 
 
-def _setup(context: ApiContext, request: Request) -> dict[str, str]:
+def _setup(context: ApiContext, request: Request) -> Row:
     """Return a new secret for an authenticator app.
 
     After a wrong code, return the same secret again, because the app has already stored it.
@@ -68,8 +68,10 @@ def _setup(context: ApiContext, request: Request) -> dict[str, str]:
     totp.seal_secret(
         context, request.identity.user, ""
     )  # a node that cannot store it says so before the user scans it
-    secret = _pending_secret(context, request) if "pending" in request.form else totp.new_secret()
+    pending = _pending_secret(context, request)
+    secret = pending or totp.new_secret()
     return {
+        "is_replaced": "pending" in request.form and not pending,
         "secret": secret,
         "qr_code": totp.qr_code(secret, request.identity.user, context.cluster_name),
         "pending": Keyring(context.form_key).encrypt(_pending_purpose(context, request), secret.encode()).hex(),
@@ -77,12 +79,12 @@ def _setup(context: ApiContext, request: Request) -> dict[str, str]:
 
 
 def _pending_secret(context: ApiContext, request: Request) -> str:
-    """Return the secret that this node has shown to this session. Raises ``Problem``."""
+    """Return the secret that this node has shown to this session; empty after a restart or a new login."""
     try:
         sealed = bytes.fromhex(request.form.get("pending", ""))
         return Keyring(context.form_key).decrypt(_pending_purpose(context, request), sealed).decode()
     except CannotDecrypt, ValueError:
-        raise Problem("bad_request", "this form has expired", "open your account and start again") from None
+        return ""
 
 
 def _pending_purpose(context: ApiContext, request: Request) -> bytes:
@@ -105,13 +107,9 @@ def post_account(context: ApiContext, request: Request) -> Reply:
         case "totp-off":
             return _change_totp(request, _confirmed_user(context, request), b"", 0)
         case "log-out":
-            return _propose(RevokeUserTokens(request.identity.user))
+            return Proposal(RevokeUserTokens(request.identity.user), lambda _state, _accepted: leave("/"))
         case action:
             raise Problem("bad_request", f"{action!r} is not an action of this page")
-
-
-def _propose(command: Command) -> Proposal:
-    return redirect_after(Proposal(command, write_response), PATH)
 
 
 def _confirmed_user(context: ApiContext, request: Request) -> UserState:
@@ -134,12 +132,15 @@ def _own_session(request: Request) -> str:
 def _change_password(context: ApiContext, request: Request) -> Proposal:
     """Change the client's password, which ends all sessions."""
     user = _confirmed_user(context, request)
-    return _propose(PutUser(user.name, password=read_password(request), if_index=user.index))
+    command = PutUser(user.name, password=read_password(request), if_index=user.index)
+    return Proposal(command, lambda _state, _accepted: leave("/login?new-password=1"))
 
 
 def _turn_on_totp(context: ApiContext, request: Request) -> Proposal:
     user = _confirmed_user(context, request)
     secret = _pending_secret(context, request)
+    if not secret:
+        raise Problem("bad_request", "this form has expired")
     step = totp.find_step(secret, request.form.get("code", ""), context.cluster.now_ms())
     if step is None:
         raise invalid_body([("/code", "wrong code; enter the one that the app shows now")])

@@ -20,7 +20,7 @@ from node.api.http.http_types import Compute, Identity, Proposal, Reply, Request
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
 from node.certificates.files import BadCertificate, read_certificates
-from node.dashboard.layout import render_problem_page, render_template, static_file
+from node.dashboard.layout import as_sentence, render_login, render_problem_page, render_template, static_file
 from node.state.model.command_types import AddUserToken, PutUser, RevokeUserTokens
 from node.state.state import State, UserState
 from node.zone.dnssec.keys import CannotDecrypt, Keyring
@@ -42,7 +42,6 @@ class _Ticket(msgspec.Struct):
     index: int
     """The version of the user, so a new password makes it invalid."""
     expires_ms: int
-    next_path: str
 
 
 @Route("GET", "/static/{name}", None, documented=False)
@@ -71,8 +70,14 @@ def get_ca(context: ApiContext, _request: Request) -> Response:
 
 
 @Route("GET", "/login", None, documented=False)
-def open_login(_context: ApiContext, _request: Request) -> Response:
-    """Send a typed or bookmarked address to Home, which shows the form if there is no session."""
+def open_login(context: ApiContext, request: Request) -> Response:
+    """Show the form after a change of the password.
+
+    A typed or bookmarked address leads to Home, which shows the form if there is no session.
+    """
+    if "new-password" in request.query:
+        sentence = "Log in with your new password."
+        return render_login(Problem("unauthorized", sentence), context.state(), sentence, "ok")
     return RedirectResponse("/", 303)
 
 
@@ -88,19 +93,17 @@ def open_linked_page(_context: ApiContext, request: Request) -> Response:
 
 
 def _render_login_problem(problem: Problem, state: State) -> Response:
-    """Show the form again if the node is starting, or offer a token if it could not store the session of a user."""
-    if problem.status != 503 or problem.code == "busy":
+    """Show the form again. It offers a token if the node could not store the session of a user."""
+    if problem.code == "not_ready":
+        sentence = "This node is starting. Try again in a moment, or use another node."
+    elif problem.code in ("too_many", "busy"):
+        sentence = as_sentence(problem.detail)
+    elif problem.status == 503:
+        sentence = ""
+        problem.members["quorum"] = False
+    else:
         return render_problem_page(problem, state)
-    is_starting = problem.code == "not_ready"
-    sentence = "This node is starting. Try again in a moment, or use another node." if is_starting else ""
-    return render_template(
-        "login.html.j2",
-        status_code=503,
-        sentence=sentence,
-        has_users=True,
-        needs_token=not is_starting,
-        oidc=None,
-    )
+    return render_login(problem, state, sentence, "bad")
 
 
 @Route("POST", "/login", None, render_problem=_render_login_problem, documented=False)
@@ -111,6 +114,7 @@ def log_in(context: ApiContext, request: Request) -> Reply:
     except ValueError:
         raise Problem("bad_request", "this is not the form to log in") from None
     user, password, secret = (fields.get(key, [""])[0].strip() for key in ("user", "password", "token"))
+    request.login_fields = {"user": user, "page": asked_page(request, fields.get("page", [""])[0])}
     if "ticket" in fields:
         return _log_in_with_code(context, request, fields["ticket"][0], fields.get("code", [""])[0])
     if user:
@@ -132,12 +136,13 @@ def _log_in_user(context: ApiContext, request: Request, name: str, password: str
     count_attempt(context, f"to log in as {name}")
     if user.totp is None:
         return start_session(context, request, user, partial(_enter, request))
-    ticket = _Ticket(user.name, user.index, context.cluster.now_ms() + TICKET_MS, asked_page(request))
-    return _ask_for_code(Keyring(context.form_key).encrypt(_TICKET, msgspec.json.encode(ticket)).hex())
+    ticket = _Ticket(user.name, user.index, context.cluster.now_ms() + TICKET_MS)
+    return _ask_for_code(request, Keyring(context.form_key).encrypt(_TICKET, msgspec.json.encode(ticket)).hex())
 
 
-def _ask_for_code(sealed_ticket: str, error: str = "") -> Response:
-    return render_template("login_code.html.j2", status_code=401, ticket=sealed_ticket, error=error)
+def _ask_for_code(request: Request, sealed_ticket: str, error: str = "") -> Response:
+    fields = {"ticket": sealed_ticket, **request.login_fields}
+    return render_template("login_code.html.j2", status_code=401, fields=fields, error=error)
 
 
 async def _log_in_with_code(
@@ -155,8 +160,8 @@ async def _log_in_with_code(
     try:
         await use_code(context, request, user, code)
     except WrongCode as problem:
-        return _ask_for_code(sealed_ticket, problem.detail)
-    return start_session(context, request, user, partial(_enter, request, next_path=ticket.next_path))
+        return _ask_for_code(request, sealed_ticket, problem.detail)
+    return start_session(context, request, user, partial(_enter, request))
 
 
 def start_session(
@@ -195,9 +200,9 @@ def count_attempt(context: ApiContext, what: str, limit: int = ATTEMPTS_MAX) -> 
     attempts.add(what, now_s)
 
 
-def _enter(request: Request, secret: str, next_path: str = "") -> Response:
+def _enter(request: Request, secret: str) -> Response:
     cookie = login_cookie(secret, is_https=is_https(request))
-    return RedirectResponse(next_path or asked_page(request), 303, {"Set-Cookie": cookie})
+    return RedirectResponse(request.login_fields["page"], 303, {"Set-Cookie": cookie})
 
 
 def login_cookie(secret: str, *, is_https: bool) -> str:
@@ -211,8 +216,10 @@ def is_https(request: Request) -> bool:
     return request.is_tls or (page is not None and page.scheme == "https")
 
 
-def asked_page(request: Request) -> str:
-    """Return the page that showed the login form."""
+def asked_page(request: Request, remembered: str = "") -> str:
+    """Return the page that showed the login form. After a refusal that is /login, so the form remembers the first."""
+    if OWN_PAGE.fullmatch(remembered):
+        return remembered
     came_from = authentication.own_url(request, "referer")
     if came_from is None:
         return "/"
@@ -236,4 +243,9 @@ async def log_out(context: ApiContext, request: Request) -> Response:
             )
         except Problem as problem:
             logger.warning("logout.failed", user=identity.user, detail=problem.detail)
-    return RedirectResponse("/", 303, {"Set-Cookie": f"{authentication.COOKIE}=; {_COOKIE_FLAGS}; Max-Age=0"})
+    return leave("/")
+
+
+def leave(path: str) -> Response:
+    """Delete the cookie of a session that has ended, and go to a page."""
+    return RedirectResponse(path, 303, {"Set-Cookie": f"{authentication.COOKIE}=; {_COOKIE_FLAGS}; Max-Age=0"})

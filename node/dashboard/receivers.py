@@ -8,7 +8,7 @@ from starlette.responses import Response
 from node.api.auth.authentication import require_scope
 from node.api.context import ApiContext
 from node.api.http.http_types import Reply, Request
-from node.api.http.problem_details import Problem
+from node.api.http.problem_details import Problem, invalid_body
 from node.api.v1.notify import RECEIVERS, delete_notify, patch_notify, put_notify, send_test
 from node.api_types.field_types import Row
 from node.config.schema import RECEIVER_KEYS, NotifyTable
@@ -120,8 +120,10 @@ def _read_changes(request: Request, present: Row) -> Row:
         elif name in body:
             changes[name] = body[name]
     if "user" in changes and changes["user"] is None:
-        changes["password"] = None
+        changes.setdefault("password", None)
     if request.form.get("unsigned"):
+        if "secret" in changes:
+            raise invalid_body([("/secret", "either enter a new secret or remove the old one")])
         changes["secret"] = None
     return changes
 

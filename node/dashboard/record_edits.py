@@ -16,7 +16,7 @@ from node.state.apply.signing import find_own_rrset
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import DeleteRRset, PutRRset
 from node.state.state import State
-from node.util.text import format_seconds, one_line
+from node.util.text import format_seconds
 from node.zone.name import Name, relative_text, to_text
 from node.zone.rrset import (
     RRset,
@@ -86,7 +86,7 @@ class RecordLookup:
         if not self._present:
             return f"Someone else deleted the {self._title} in the meantime."
         records = self._present if self.record is None else [self.record]
-        texts = [one_line(record_text(record), 100) for record in records[:_RECORDS_NAMED]]
+        texts = [record_text(record) for record in records[:_RECORDS_NAMED]]
         if len(records) > len(texts):
             texts.append(f"{len(records) - len(texts)} more")
         rrset = records[0].rrset

@@ -187,8 +187,7 @@ def _record_badges(state: State, zone: Zone, record: IndexedRecord) -> list[Badg
 
 def _editor(state: State, zone: Zone, request: Request) -> Row | None:
     """Return the form that is open: the key that it sends, the row that it replaces, and its values."""
-    problem = request.form_problem
-    if problem is not None and request.form.get("action") in ("save", "delete"):
+    if request.form_problem is not None and request.form.get("action") in ("save", "delete"):
         key = request.form.get("record", "")
         is_refused = True
     elif "edit" in request.query or "add" in request.query:
@@ -196,13 +195,10 @@ def _editor(state: State, zone: Zone, request: Request) -> Row | None:
         is_refused = False
     else:
         return None
-    # A form gets the key of the record as it is now only with its present values, or with the news of a conflict.
-    # With any other error it keeps its key, or the next attempt would overwrite a change that nobody has seen.
-    keeps_key = is_refused and problem is not None and problem.code != "precondition"
     record = RecordLookup(state, zone, key).record if key else None
     if record is None or record.rdata is None:
         return {
-            "key": key if keeps_key else "",
+            "key": "",
             "row_id": "",
             "fields": {"type": request.query.get("add") or "A"},
             "is_gone": bool(key) and not is_refused,
@@ -214,7 +210,7 @@ def _editor(state: State, zone: Zone, request: Request) -> Row | None:
         "comment": record.comment,
     }
     return {
-        "key": key if keeps_key else record_key(record),
+        "key": record_key(record),
         "row_id": _row_id(record),
         "fqdn": format_name(rrset.name),
         "fields": fields | field_values(rrset.type, record.rdata) | {"disabled": record.is_disabled},

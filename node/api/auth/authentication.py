@@ -71,6 +71,10 @@ class BadToken(Problem):
     """The token of a request is unknown. The caller counts these."""
 
 
+class EndedSession(BadToken):
+    """The unknown token is that of the dashboard's cookie, so the user has typed nothing wrong."""
+
+
 def identify(context: ApiContext, request: Request, *, has_caught_up: bool = False) -> Identity:
     """Authenticate the client. Raises ``Problem``; ``BadToken`` for an unknown token.
 
@@ -128,7 +132,8 @@ def _identify_token(context: ApiContext, request: Request, secret: str) -> Ident
         return OTHER_NODE
     identity = find_identity(context, secret)
     if identity is None:
-        raise BadToken("unauthorized", "unknown or expired token", _HINT, headers=_CHALLENGE)
+        refusal = EndedSession if secret == cookie_secret(request) else BadToken
+        raise refusal("unauthorized", "unknown or expired token", _HINT, headers=_CHALLENGE)
     return identity
 
 

@@ -5,6 +5,7 @@ const REFRESH_MS = 5000;
 const SETTLE_MS = 150;
 const TYPING_MS = 120;
 const LOST_MS = 5000;
+const UNSAVED_MS = 15_000;
 const THEMES = ["", "dark", "light"];
 const MESSAGE_PARAMETERS = ["done", "drained", "focus", "message", "test", "warnings"];
 
@@ -34,16 +35,55 @@ function on(type, selector, handle) {
   });
 }
 
+// Input that is not saved yet
+
+const editedForms = () => all("form[data-edited]").filter((form) => form.checkVisibility());
+
+function forgetInput(forms) {
+  for (const form of forms) form.removeAttribute("data-edited");
+}
+
+function mayDiscard(forms) {
+  if (forms.length && !confirm("Discard the input that you have not saved?")) return false;
+  forgetInput(forms);
+  return true;
+}
+
+on("input", "form[method=post]", (form) => form.toggleAttribute("data-edited", true));
+on("click", "form .buttons a", (cancel) => forgetInput([cancel.closest("form")]));
+addEventListener("beforeunload", (event) => {
+  if (editedForms().length) event.preventDefault();
+});
+
+function showUnsaved(form, submitter, reason) {
+  const note = Object.assign(document.createElement("p"), { className: "error unsaved", role: "alert" });
+  note.textContent = `Not saved. ${reason.replace(/^\s*Not saved\. /, "")}`;
+  note.dataset.shownAt = Date.now();
+  (submitter?.parentElement ?? form).append(note);
+  note.scrollIntoView({ block: "nearest" });
+}
+
 // Loading in place
 
+const BACK = "button[name=step][value=back]";
 let loading = null; // the AbortController of the running request
 let loads = 0;
 
-function setAddress(address) {
+function setAddress(address, { isNewEntry } = {}) {
   const url = new URL(address, location.href);
   for (const name of MESSAGE_PARAMETERS) url.searchParams.delete(name);
-  history.replaceState(null, "", url);
+  if (!isNewEntry) return history.replaceState(history.state, "", url);
+  history.replaceState({ isInPlace: true }, "");
+  history.pushState({ isInPlace: true }, "", url);
 }
+
+// The browser's Back leads from a preview to its form, with the input.
+addEventListener("popstate", ({ state }) => {
+  if (!state?.isInPlace) return; // a link to a part of this page
+  const back = document.querySelector(BACK);
+  if (back?.form.getAttribute("action") === location.pathname) back.click();
+  else location.reload();
+});
 
 function selectorOf(element) {
   if (element.id) return `#${CSS.escape(element.id)}`;
@@ -66,14 +106,14 @@ function replaceRegions(ids, page) {
   keepRowOrder(page);
   const focused = document.activeElement;
   const isComplete = ids.every((id) => byId(id) && page.getElementById(id));
-  const replaced = isComplete && !ids.includes("main") ? [...ids, "messages", "command"] : ["main"];
+  const replaced = isComplete && !ids.includes("main") ? [...ids, "messages", "command"] : ["sidebar", "main"];
   const regions = replaced.map((id) => page.getElementById(id)).filter(Boolean);
-  for (const region of regions) {
-    byId(region.id).replaceWith(region);
-    shownHtml.delete(region.id);
-  }
+  for (const region of regions) byId(region.id).replaceWith(region);
+  shownHtml.clear();
+  byId("connection").hidden = true;
   document.title = page.title;
   prepare();
+  followChanges();
   const find = (selector) => regions.flatMap((region) => all(selector, region)).find((element) => element.checkVisibility());
   const wanted = find("[aria-invalid]") ?? find("[autofocus]");
   if (focused.isConnected && focused.closest("[data-filter]")) return;
@@ -84,22 +124,13 @@ function replaceRegions(ids, page) {
   ((selector && find(selector)) ?? byId("main")).focus({ preventScroll: true });
 }
 
-async function load(url, regions, { body, keepsUrl } = {}) {
-  if (loading?.isWrite) return; // a second click must not send a form twice
+async function whileLoading(isWrite, work) {
   loading?.abort();
-  const request = (loading = Object.assign(new AbortController(), { isWrite: Boolean(body) }));
+  const request = (loading = Object.assign(new AbortController(), { isWrite }));
   loads += 1;
   document.body.setAttribute("aria-busy", "true");
   try {
-    const method = body ? "POST" : "GET";
-    const response = await fetch(url, { method, body, headers: { Accept: "text/html" }, signal: request.signal });
-    if (response.redirected && new URL(response.url).pathname !== location.pathname) return location.assign(response.url);
-    const page = parse(await response.text());
-    if (!page.getElementById("messages")) return document.body.replaceWith(page.body); // a problem, or the login
-    if (response.redirected || (!body && !keepsUrl)) setAddress(response.url);
-    replaceRegions(regions.split(" "), page);
-  } catch (error) {
-    if (error.name !== "AbortError") showLost();
+    await work({ headers: { Accept: "text/html" }, signal: request.signal });
   } finally {
     if (loading === request) {
       loading = null;
@@ -108,12 +139,85 @@ async function load(url, regions, { body, keepsUrl } = {}) {
   }
 }
 
+// A problem and the login stand outside the frame, and a proxy has pages of its own.
+const hasFrame = (page) => Boolean(page.getElementById("messages"));
+
+function load(url, regions, { keepsUrl } = {}) {
+  const ids = regions.split(" ");
+  if (loading?.isWrite || !mayDiscard(editedForms().filter((form) => ids.some((id) => byId(id)?.contains(form))))) return;
+  whileLoading(false, async (options) => {
+    try {
+      const response = await fetch(url, options);
+      const page = parse(await response.text());
+      if (!hasFrame(page) || new URL(response.url).pathname !== location.pathname) return location.assign(response.url);
+      if (!keepsUrl) setAddress(response.url);
+      replaceRegions(ids, page);
+    } catch (error) {
+      if (error.name !== "AbortError") showLost();
+    }
+  });
+}
+
+// Without "regions", the response is shown like a new page.
+function send(form, submitter, url, body, regions) {
+  if (loading?.isWrite || !mayDiscard(editedForms().filter((other) => other !== form))) return;
+  for (const note of all(".unsaved")) note.remove();
+  whileLoading(true, async (options) => {
+    let response, content;
+    try {
+      response = await fetch(url, { ...options, method: "POST", body });
+      content = await response.blob();
+    } catch {
+      showUnsaved(form, submitter, "The node did not answer. Try again, or see in Activity whether it still got the change.");
+      return showLost();
+    }
+    const fileName = response.headers.get("Content-Disposition")?.match(/filename="(.+)"/)?.[1];
+    if (fileName) {
+      forgetInput([form]);
+      return Object.assign(document.createElement("a"), { href: URL.createObjectURL(content), download: fileName }).click();
+    }
+    showResponse(form, submitter, response, parse(await content.text()), regions);
+  });
+}
+
+function showResponse(form, submitter, response, page, regions) {
+  if (response.redirected && !hasFrame(page)) {
+    forgetInput([form]);
+    return location.assign(response.url);
+  }
+  const isPreview = Boolean(page.querySelector(BACK));
+  const heir = page.querySelector(BACK)?.form ?? page.querySelector("form[data-refused]"); // it has the input now
+  const isEdited = form.hasAttribute("data-edited");
+  // After a restart (403), a button stays too: the page that it posts to may not have it.
+  const mustStay = !heir && !response.ok && (isEdited || response.status === 403);
+  if (mustStay || !hasFrame(page)) return keepRefusedForm(form, submitter, response, page);
+  heir?.toggleAttribute("data-edited", isEdited);
+  const isOtherPage = new URL(response.url).pathname !== location.pathname;
+  const isNewEntry = isOtherPage || (isPreview && !form.querySelector(BACK));
+  if (isNewEntry || response.redirected) setAddress(response.url, { isNewEntry });
+  if (isNewEntry || !regions) scrollTo(0, 0);
+  replaceRegions(isNewEntry || !regions ? ["main"] : regions.split(" "), page);
+}
+
+// The response cannot show the input again, for example because the session has ended or the object is gone.
+function keepRefusedForm(form, submitter, response, page) {
+  if (response.status === 401) {
+    byId("logged-out").hidden = false;
+    showUnsaved(form, submitter, "Your session has ended. ");
+    const link = Object.assign(document.createElement("a"), { href: "/", target: "_blank", textContent: "Log in in a new tab" });
+    return document.querySelector(".unsaved").append(link, ", then try again here.");
+  }
+  const token = page.getElementById("main")?.dataset.formToken;
+  if (token) form.elements.form_token.value = token;
+  const reason = all("#messages [role=alert] p, .solo [role=alert]", page).map((part) => part.textContent).join(" ");
+  showUnsaved(form, submitter, reason || `The answer had status ${response.status}. See in Activity whether the node still got the change.`);
+}
+
 function submitInPlace(form, regions, submitter) {
   // Fields named "action" or "method" hide the form's properties of these names.
-  const setting = (name) => submitter?.getAttribute(`form${name}`) ?? form.getAttribute(name);
-  const url = new URL(setting("action") ?? location.pathname, location.href);
+  const url = new URL(form.getAttribute("action") ?? location.pathname, location.href);
   const fields = new URLSearchParams(new FormData(form, submitter));
-  if (setting("method") === "post") return load(url, regions, { body: fields });
+  if (form.matches("[method=post]")) return send(form, submitter, url, fields, regions);
   url.search = new URLSearchParams([...fields].filter(([, value]) => value));
   return load(url, regions, { keepsUrl: form.hasAttribute("data-keep-url") });
 }
@@ -128,7 +232,7 @@ let typingTimer = 0;
 
 on("submit", "form", (form, event) => {
   const regions = event.submitter?.dataset.swap ?? form.dataset.swap ?? form.dataset.filter;
-  if (!regions) return;
+  if (!regions && !form.matches("[method=post]")) return;
   event.preventDefault();
   clearTimeout(typingTimer);
   submitInPlace(form, regions, event.submitter);
@@ -150,6 +254,7 @@ function isInUse(region) {
   const selection = getSelection();
   if (!selection.isCollapsed && region.contains(selection.anchorNode)) return true;
   if (region.querySelector("dialog[open], [data-refused], [data-edited], .editing, .select :checked")) return true;
+  if (all(".unsaved", region).some((note) => Date.now() - note.dataset.shownAt < UNSAVED_MS)) return true;
   const focused = document.activeElement;
   return region.contains(focused) && (focused.matches("input, select, textarea") || !selectorOf(focused));
 }
@@ -171,16 +276,19 @@ const isLivePage = () => document.querySelector("main [data-live]:not(#freshness
 
 async function refresh() {
   refreshIn(REFRESH_MS);
-  if (document.hidden || loading || !byId("connection")) return;
+  // Each request with an ended session counts as a failed login, and would soon block the next one.
+  if (document.hidden || !byId("logged-out").hidden) return;
+  const isRenewing = isLivePage() && !loading; // while a form is on its way, the node may hang
   const loadsBefore = loads;
   try {
     const options = { headers: { Accept: "text/html", "X-Refresh": "1" }, signal: AbortSignal.timeout(10_000) };
-    const response = await fetch(isLivePage() ? location.href : "/static/icon.svg", { ...options, cache: "no-store" });
+    const response = await fetch(isRenewing ? location.href : "/static/icon.svg", { ...options, cache: "no-store" });
     if (loads !== loadsBefore) return; // the page has changed in the meantime
-    if (response.status === 401 || response.status === 404) return location.reload();
+    if ([401, 404].includes(response.status) && !editedForms().length) return location.reload();
+    byId("logged-out").hidden = response.status !== 401;
     if (response.status >= 500) throw new Error(response.statusText);
     const html = await response.text();
-    if (response.ok && isLivePage() && loads === loadsBefore) {
+    if (response.ok && isRenewing && loads === loadsBefore) {
       const page = parse(html);
       keepRowOrder(page);
       for (const region of all("[data-live]")) {
@@ -212,20 +320,19 @@ function refreshIn(delayMs) {
   }, delayMs);
 }
 
+let events = null;
+
+// Browsers allow six connections to a host, so hidden tabs give theirs up.
 function followChanges() {
-  let events = null;
+  if (document.hidden || !isLivePage()) return events?.close();
+  if (events && events.readyState !== EventSource.CLOSED) return;
   const soon = () => refreshIn(Math.max(SETTLE_MS, updatedAt.getTime() + 1000 - Date.now()));
-  // Browsers allow six connections to a host, so hidden tabs give theirs up.
-  const connect = () => {
-    events?.close();
-    if (document.hidden || !isLivePage()) return;
-    events = new EventSource("/v1/events");
-    for (const type of ["open", "change", "reset", "error"]) events.addEventListener(type, soon);
-  };
-  document.addEventListener("visibilitychange", connect);
-  connect();
-  refreshIn(REFRESH_MS);
+  events = new EventSource("/v1/events");
+  for (const type of ["open", "change", "reset", "error"]) events.addEventListener(type, soon);
 }
+
+document.addEventListener("visibilitychange", followChanges);
+addEventListener("focus", () => (byId("logged-out").hidden = true)); // the user may have logged in elsewhere
 
 // Other nodes
 
@@ -249,7 +356,7 @@ async function showLost() {
   if (banner.hidden || !answers.length) return;
   for (const { item, text } of answers) item.querySelector("small").textContent = text;
   if (answers.some(({ item }, position) => item !== items[position])) items[0].parentNode.append(...answers.map(({ item }) => item));
-  const isBusy = document.activeElement.matches("form *") || document.querySelector("dialog[open], [data-edited]");
+  const isBusy = document.activeElement.matches("form *") || document.querySelector("dialog[open]") || editedForms().length;
   if (answers[0].rank === 0 && "moves" in banner.dataset && !isBusy) location.assign(answers[0].item.querySelector("a").href);
 }
 
@@ -295,13 +402,14 @@ on("change", "[data-into]", async (input) => {
   } else field.value = text;
 });
 on("change", "input, select", showFields);
-on("input", "form[method=post]", (form) => form.toggleAttribute("data-edited", true));
 
 on("click", "[data-dialog]", (opener, event) => {
   event.preventDefault();
   const dialog = byId(opener.dataset.dialog);
   for (const { name, value } of opener.attributes) {
     if (!name.startsWith("data-set-")) continue;
+    // The dialog is now about another object than the one that was refused.
+    for (const error of all("[role=alert]", dialog)) error.remove();
     const field = name.slice("data-set-".length).replaceAll("-", "_");
     for (const control of all(`[name="${field}"]`, dialog)) control.value = value;
     for (const text of all(`[data-text="${field}"]`, dialog)) text.textContent = value;
@@ -404,3 +512,4 @@ showTheme();
 document.querySelector("[aria-invalid]:enabled")?.focus();
 if (MESSAGE_PARAMETERS.some((name) => new URLSearchParams(location.search).has(name))) setAddress(location.href);
 followChanges();
+refreshIn(REFRESH_MS);

@@ -49,6 +49,12 @@ def run_in_thread(cluster: FakeCluster, work: Callable[[ApiServer], None], **fie
     serve(cluster, go, limit_s=600, **fields)
 
 
+def settle(page: Any) -> None:
+    """Wait until a page has the response to a click, and takes the next gesture."""
+    page.locator("html:not([data-writing]) body:not([aria-busy])").wait_for(state="attached")
+    page.wait_for_load_state()
+
+
 def tab_to(page: Any, target: Any) -> None:
     """Press Tab until the element of a locator has the focus."""
     target.wait_for()

@@ -10,7 +10,7 @@ from node.api.server import ApiServer
 from node.state.model.command_types import PutUser
 from tests.support.api.fake_cluster import SEED, FakeCluster
 from tests.support.api.users import PASSWORD, password_hash
-from tests.support.browser import CHROMIUM, page_defects, page_of, run_in_thread
+from tests.support.browser import CHROMIUM, page_defects, page_of, run_in_thread, settle
 
 pytestmark = [
     pytest.mark.live,
@@ -34,8 +34,8 @@ class Administrator:
         target.wait_for()
         self.page.wait_for_load_state()
         self.inspect()
-        with self.page.expect_navigation():
-            target.click()
+        target.click()
+        settle(self.page)
 
     def inspect(self) -> None:
         if self.page.url in self.inspected:

@@ -2,9 +2,6 @@
 
 import asyncio
 import hashlib
-import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from typing import Any
 
 import httpx
@@ -28,9 +25,9 @@ from node.zone.rrset import make_rrset
 from tests.support.api.cluster_tables import Node
 from tests.support.api.fake_cluster import KEYRING, SEED, ZONE, Api, FakeCluster
 from tests.support.api.forms import SERVICE
-from tests.support.api.server import SETTINGS, serve, until
+from tests.support.api.server import serve, until
+from tests.support.api.two_nodes import two_nodes
 from tests.support.browser import AXE, BROWSER_MARKS, page_defects, page_of, run_in_thread, tab_to
-from tests.support.ports import free_ports
 
 PATH_VALUES = {
     "zone": "example.org",
@@ -215,48 +212,18 @@ def test_accessibility_of_every_page(cluster: FakeCluster) -> None:
         pytest.skip("axe-core, which .ci/run installs, is missing: only the width was checked")
 
 
-@contextmanager
-def two_nodes(cluster: FakeCluster, **fields: Any) -> Iterator[tuple[ApiServer, ApiServer, Callable[[], None]]]:
-    """Serve a cluster at ns1 and ns2; also yields a function that stops ns1."""
-    dead = f"http://127.0.0.1:{free_ports(1)[0]}"
-    loop = asyncio.new_event_loop()
-    thread = threading.Thread(target=loop.run_forever)
-    thread.start()
-
-    def wait_for(work: Any) -> Any:
-        return asyncio.run_coroutine_threadsafe(work, loop).result(20)
-
-    # Both nodes read this dict. The URL of a node is filled in when it has its port.
-    urls = {"ns1": dead, "ns2": dead, "ns3": dead}
-    servers = {
-        name: ApiServer(SETTINGS, cluster.context(node=name, peer_urls=urls, **fields))
-        for name in ("ns1", "ns2")
-    }
-    try:
-        for name, server in servers.items():
-            wait_for(server.start())
-            urls[name] = f"http://{server.addresses[0]}"
-        yield servers["ns1"], servers["ns2"], lambda: wait_for(servers["ns1"].stop())
-    finally:
-        for server in servers.values():
-            wait_for(server.stop())
-        loop.call_soon_threadsafe(loop.stop)
-        thread.join()
-        loop.close()
-
-
 def test_page_switches_to_another_node(cluster: FakeCluster) -> None:
     """A form with input stays: it offers links to the other nodes."""
     errors: list[str] = []
-    with two_nodes(cluster) as (first, second, kill), page_of(first, errors) as page:
+    with two_nodes(cluster) as nodes, page_of(nodes.addresses["ns1"], errors) as page:
         page.goto("/?range=1h")
         page.get_by_text("Served by ns1").wait_for()
         writing = page.context.new_page()
         writing.goto(SERVICE)
         writing.get_by_role("searchbox", name="Search", exact=True).fill("half a wor")
-        kill()
+        nodes.stop("ns1")
         page.get_by_text("Served by ns2").wait_for(timeout=60_000)
-        assert page.url == f"http://{second.addresses[0]}/?range=1h"
+        assert page.url == f"http://{nodes.addresses['ns2']}/?range=1h"
         offered = writing.locator("#connection")
         offered.get_by_text("ready", exact=True).wait_for(timeout=60_000)
         assert [" ".join(offer.split()) for offer in offered.locator("[data-other]").all_inner_texts()] == [
@@ -266,7 +233,7 @@ def test_page_switches_to_another_node(cluster: FakeCluster) -> None:
         assert writing.get_by_role("searchbox", name="Search", exact=True).input_value() == "half a wor"
         offered.get_by_role("link", name="ns2").click()
         writing.get_by_text("Served by ns2").wait_for()
-        assert writing.url == f"http://{second.addresses[0]}{SERVICE}"
+        assert writing.url == f"http://{nodes.addresses['ns2']}{SERVICE}"
         # The node that stops refuses connections, or says 503 on those that are open.
         assert not [fault for fault in errors if "net::ERR_" not in fault and "503" not in fault]
 
@@ -282,18 +249,17 @@ def test_page_with_login_offers_other_nodes(cluster: FakeCluster) -> None:
         page.keyboard.press("Enter")
 
     with (
-        two_nodes(cluster, tokens=tokens, trusted_loopback=False) as (first, _second, kill),
-        page_of(first, errors) as page,
+        two_nodes(cluster, tokens=tokens, trusted_loopback=False) as nodes,
+        page_of(nodes.addresses["ns1"], errors) as page,
     ):
         page.goto(SERVICE)
         log_in(page)
         page.get_by_text("Served by ns1").wait_for()
-        address = first.addresses[0]
-        kill()
+        nodes.stop("ns1")
         offered = page.locator("#connection")
         offered.get_by_text("ready", exact=True).wait_for(timeout=60_000)
         assert "log in there" in offered.inner_text()
-        assert page.url == f"http://{address}{SERVICE}"
+        assert page.url == f"http://{nodes.addresses['ns1']}{SERVICE}"
         page.context.clear_cookies()  # those of 127.0.0.1 hold for all its ports, those of two hosts do not
         offered.get_by_role("link", name="ns2").click()
         log_in(page)

@@ -1,6 +1,7 @@
 """Plan one change of many records in all zones."""
 
 from collections.abc import Callable, Container, Iterator, Sequence
+from functools import cached_property
 from ipaddress import ip_address
 from itertools import islice
 
@@ -54,10 +55,10 @@ class RecordSelection(msgspec.Struct, frozen=True):
 class RecordPlanBuilder(PlanBuilder):
     """Collects changes of records, and says why some stay."""
 
-    def __init__(self, state: State, pause: Callable[[], None]) -> None:
-        super().__init__(state, pause)
-        self.managed: Container[Name] = {*state.services, *state.aliases}
+    @cached_property
+    def managed(self) -> Container[Name]:
         """Names whose addresses a service or ALIAS decides."""
+        return {*self.state.services, *self.state.aliases}
 
     def select_editable(self, zone: Zone, pairs: Sequence[Pair], own: Container[Name] = ()) -> list[Pair]:
         """Return the changes of a zone, except for records that are managed automatically or cannot be edited.

@@ -144,10 +144,10 @@ def describe_request(entry: AuditEntry, state: State | None = None) -> str:
         if changes.records and request.kind == "zone.changed" and (has_only_records or more is None):
             return f"{entry.actor} {_describe_records(changes.records)}"
         if changes.records and request.kind == "change.undone" and has_only_records:
-            return f"{entry.actor} undid a change: {_describe_records(changes.records)}"
+            return f"{entry.actor} undid a change, and so {_describe_records(changes.records)}"
 
-    if request.kind == "change.undone" and len(entry.zones) > 1:
-        return f"{entry.actor} undid a change to {len(entry.zones)} zones"
+    if request.kind == "change.undone" and (effects := _describe_effects(entry, state)):
+        return f"{entry.actor} undid a change, and so {effects}"
     if request.kind == "zone.changed" and entry.rrsets and more is None:
         # The records are too many, or no longer kept. The entry still names the first ones.
         if len(entry.rrsets) == RRSETS_MAX:
@@ -157,6 +157,19 @@ def describe_request(entry: AuditEntry, state: State | None = None) -> str:
     if more is None:
         return sentence
     return f"{sentence}, and made {more} more {'change' if more == '1' else 'changes'}"
+
+
+def _describe_effects(entry: AuditEntry, state: State | None) -> str:
+    """Return what the author did by the first events of an entry, such as "deleted the zone example.org"."""
+    # A zone also changes when one of its services or subzones does, which says less.
+    events = [event for event in entry.events if event.kind != "zone.changed"]
+    effects = _list_effects(events, entry.actor, state) or _list_effects(entry.events, entry.actor, state)
+    return f"{', '.join(effects[:2])}, and more" if len(effects) > 2 else " and ".join(effects)
+
+
+def _list_effects(events: Iterable[EventValues], actor: str, state: State | None) -> list[str]:
+    sentences = dict.fromkeys(_describe(event, actor, state) for event in events)
+    return [text.removeprefix(f"{actor} ") for text in sentences if text.startswith(f"{actor} ")]
 
 
 def _describe(event: Event | EventValues, actor: str, state: State | None) -> str:

@@ -116,7 +116,9 @@ def test_activity_filters_and_undo(api: Api) -> None:
     assert api.get("/activity?topic=weather").status_code == 400
     assert f'href="/undo/{index}"' in api.get("/activity").text
     send(api, f"/undo/{index}")
-    assert sentences(api, "/activity")[0].endswith("undid a change: deleted an A record at new.example.org")
+    assert sentences(api, "/activity")[0].endswith(
+        "undid a change, and so deleted an A record at new.example.org"
+    )
 
 
 def test_older_pages_keep_the_filter_and_skip_nothing(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,7 +11,9 @@ from node.dashboard.preview import call_api, read_fields
 from node.dashboard.results import redirect_after
 from node.state.apply.settings import SETTINGS, cluster_settings
 from node.state.model.settings_types import ClusterSettings, Oidc
+from node.state.name_servers import named_source_zone
 from node.util.fields import keys_of, to_data
+from node.zone.field_types import NO_NAME
 
 PATH = "/settings/cluster"
 
@@ -19,6 +21,7 @@ PATH = "/settings/cluster"
 @page(PATH)
 def get_cluster_settings(context: ApiContext, request: Request) -> Response:
     """Show the settings of all nodes."""
+    state = context.state()
     return render_page(
         "cluster_settings.html.j2",
         context,
@@ -26,8 +29,9 @@ def get_cluster_settings(context: ApiContext, request: Request) -> Response:
         part="settings",
         tab="cluster",
         command=SETTINGS.list_command,
-        settings=show_settings(context.state()),
-        oidc=show_oidc(context, context.state()),
+        settings=show_settings(state),
+        lacks_source_zone=named_source_zone(state) not in (NO_NAME, *state.zones),
+        oidc=show_oidc(context, state),
         oidc_keys=keys_of(Oidc),
     )
 

@@ -6,6 +6,7 @@ from typing import NamedTuple
 from node.api.http.http_types import Request
 from node.api.review import (
     check_secrets,
+    default_servers,
     effects,
     hidden_names,
     internal_zones,
@@ -77,6 +78,7 @@ RULES = (
     # Only the first few findings fit into the header, so an outage comes before a risk.
     ReviewRule("no_undo", no_undo.iter_no_undo_warnings, is_for_records=True),
     ReviewRule("record_hidden", hidden_names.iter_hidden_name_warnings, is_for_records=True),
+    ReviewRule("default_servers_lost", default_servers.iter_default_server_warnings),
     ReviewRule("rights_too_wide", rights.iter_rights_warnings),
     ReviewRule("receiver_filter", receivers.iter_receiver_warnings),
     ReviewRule("record_adjusted", records.iter_adjustment_warnings, is_for_records=True),

@@ -1,5 +1,7 @@
 """Client classes, their maps and their records."""
 
+from dataclasses import replace
+
 from starlette.responses import Response
 
 from node.api.context import ApiContext
@@ -111,7 +113,10 @@ def change_records(context: ApiContext, request: Request) -> Reply:
         result = "deleted"
     else:
         rdatas = [line.strip() for line in sent.get("rdatas", "").splitlines() if line.strip()]
-        body = {"rdatas": rdatas, "comment": sent.get("comment", ""), **read_numbers(sent, "ttl")}
+        # Without a TTL, the API would keep the present one, but the empty field says "Same as in the zone".
+        key = classes.read_key(context.state(), replace(request, values=values))
+        ttl = read_numbers(sent, "ttl").get("ttl", classes.ttl_in_zone(context.state(), key))
+        body = {"rdatas": rdatas, "comment": sent.get("comment", ""), "ttl": ttl}
         proposal = call_api(classes.put_rrset, context, request, values, body)
         result = "saved"
     return redirect_after(proposal, f"/settings/classes/{name}", f"{values['type']} record {result}.")

@@ -215,7 +215,8 @@ def list_rrsets(context: ApiContext, request: Request) -> Reply:
     return json_response(list_page(request, rows, "key"), state.index)
 
 
-def _read_key(state: State, request: Request) -> ClassRRsetKey:
+def read_key(state: State, request: Request) -> ClassRRsetKey:
+    """Read the zone, name, type and class in the path. Raises ``Problem``."""
     zone, name, type_ = read_path(state, request)
     return zone.name, name, type_, request.values["class"]
 
@@ -229,7 +230,7 @@ def _rrset_row(key: ClassRRsetKey, state: State) -> ClassRRsetRow | None:
 def get_rrset(context: ApiContext, request: Request) -> Response:
     """Show an RRset of a client class."""
     state = context.state()
-    key = _read_key(state, request)
+    key = read_key(state, request)
     row = _rrset_row(key, state)
     if row is None:
         raise Problem("not_found", f"there is no {classes.describe_key(key)}")
@@ -239,7 +240,7 @@ def get_rrset(context: ApiContext, request: Request) -> Response:
 @Route("PUT", RRSET_PATH, "records:write", RRsetBody, returns=RRsetWritten, accepts_zone_scopes=True)
 def put_rrset(context: ApiContext, request: Request) -> Proposal:
     """Replace an RRset of a client class."""
-    key = _read_key(context.state(), request)
+    key = read_key(context.state(), request)
     body = read_model(RRsetBody, request)
     zone, name, type_, _ = key
     ttl = _ttl(context.state(), key, body)
@@ -253,7 +254,7 @@ def put_rrset(context: ApiContext, request: Request) -> Proposal:
 @Route("PATCH", RRSET_PATH, "records:write", RRsetPatch, returns=RRsetWritten, accepts_zone_scopes=True)
 def patch_rrset(context: ApiContext, request: Request) -> Proposal:
     """Add and remove single records of a client class."""
-    key = _read_key(context.state(), request)
+    key = read_key(context.state(), request)
     body = read_model(RRsetPatch, request)
     zone, name, type_, _ = key
     if body.comment is not None:
@@ -265,7 +266,7 @@ def patch_rrset(context: ApiContext, request: Request) -> Proposal:
 @Route("DELETE", RRSET_PATH, "records:write", accepts_zone_scopes=True)
 def delete_rrset(context: ApiContext, request: Request) -> Proposal:
     """Delete an RRset of a client class."""
-    key = _read_key(context.state(), request)
+    key = read_key(context.state(), request)
     _, name, type_, _ = key
     return _propose(context, request, key, DeleteRRset(name, type_))
 
@@ -276,9 +277,14 @@ def _ttl(state: State, key: ClassRRsetKey, body: RRsetBody | RRsetPatch) -> int:
         raise Problem("invalid", "records of a class cannot have a lease")
     if body.ttl is not None:
         return body.ttl
-    zone, name, type_, _ = key
     class_rrset = classes.find_class_rrset(state, key)
-    present = class_rrset.rrset if class_rrset else state.zones[zone].get(name, type_)
+    return class_rrset.rrset.ttl if class_rrset else ttl_in_zone(state, key)
+
+
+def ttl_in_zone(state: State, key: ClassRRsetKey) -> int:
+    """Return the TTL that other clients get for this name and type, or else the zone's default."""
+    zone, name, type_, _ = key
+    present = state.zones[zone].get(name, type_)
     return present.ttl if present else default_ttl(state, zone)
 
 

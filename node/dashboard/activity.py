@@ -14,6 +14,7 @@ from node.api.v1.event_rows import event_rows
 from node.api.v1.events import entry_row, read_patterns
 from node.dashboard.layout import page, render_page
 from node.dashboard.sentences import ActivityLine, entry_lines, is_routine
+from node.dashboard.undo_offers import offers_undo
 from node.state.changes.older_events import iter_kept_events
 from node.state.notification import OBSERVATIONS
 from node.state.state import Event, State, event_matches
@@ -73,13 +74,17 @@ def _activity_page(context: ApiContext, request: Request) -> Response:
         return has_words and (is_general or topic in ("", _topic_of(cause)))
 
     lines: list[ActivityLine] = []
+    undoable = set()
     older = None
     for count, (index, events) in enumerate(_iter_entries(state, request)):
         if len(lines) >= LINES_SHOWN or count == ENTRIES_READ_MAX:
             older = index + 1
             break
         with request.failures.isolate(f"change {index}"):
-            lines += entry_lines(state, events, is_wanted)
+            own_lines = list(entry_lines(state, events, is_wanted))
+            lines += own_lines
+            if own_lines and _can_undo(state, index, request):
+                undoable.add(index)
     return render_page(
         "activity.html.j2",
         context,
@@ -90,7 +95,7 @@ def _activity_page(context: ApiContext, request: Request) -> Response:
         lines=lines,
         older=older,
         topics=TOPICS,
-        undoable={line.index for line in lines if _can_undo(state, line.index)},
+        undoable=undoable,
     )
 
 
@@ -117,9 +122,9 @@ def _names_record(state: State, index: int, spellings: frozenset[str]) -> bool:
     return entry is not None and any(has_any(format_name(name), spellings) for name, _ in entry.rrsets)
 
 
-def _can_undo(state: State, index: int) -> bool:
+def _can_undo(state: State, index: int, request: Request) -> bool:
     entry = find_readable_entry(state, index)
-    return entry is not None and bool(entry.changes)
+    return entry is not None and offers_undo(state, entry, request.identity)
 
 
 @page("/activity/events", accepts_zone_scopes=True)
@@ -173,7 +178,7 @@ def _entry_page(context: ApiContext, request: Request, index: int) -> Response:
         command=f"qdns event show {index}",
         entry=entry,
         title=title,
-        can_undo=_can_undo(state, index),
+        can_undo=_can_undo(state, index, request),
         events=entry.events[:EVENTS_SHOWN],
         event_count=len(events),
     )

@@ -3,7 +3,6 @@
 import json
 from dataclasses import replace
 from typing import Any
-from urllib.parse import urlencode
 
 from starlette.responses import Response
 
@@ -14,11 +13,10 @@ from node.api.v1.bulk import propose_plan, try_plan
 from node.api.v1.models import RecordsBody
 from node.api.v1.records import plan_records
 from node.dashboard.layout import form, page, render_page
-from node.dashboard.preview import consent_fields, list_advice
+from node.dashboard.preview import render_plan
 from node.dashboard.record_fields import read_seconds
 from node.dashboard.results import redirect_after
 
-CHANGES_SHOWN = 200
 _TEXTS = ("data", "type", "zone", "name", "new_data", "plan")
 _COMMAND = "qdns record replace TYPE OLD NEW"
 
@@ -43,25 +41,13 @@ def post_records(context: ApiContext, request: Request) -> Reply:
     if sent.get("step") == "commit":
         reply = propose_plan(plan, model.plan, state, request.identity)
         return redirect_after(reply, "/activity", "Records changed.") if isinstance(reply, Proposal) else reply
-    row = try_plan(plan, state, request, context)
-    changes = [change for change in row.changes if change.change != "left"]
-    selection = {key: value for key, value in body.items() if value and key != "plan"}
-    return render_page(
-        "records_plan.html.j2",
+    tried = try_plan(plan, state, request, context)
+    return render_plan(
         context,
         request,
+        tried,
         part="zones",
         command=_COMMAND,
         title="Change records",
-        action="/records",
         submit_label="Change records",
-        back=(f"/records?{urlencode(selection)}", "Find and replace"),
-        changes=changes[:CHANGES_SHOWN],
-        count=len(changes),
-        harms=request.harms,
-        write_warnings=list_advice(request)[:CHANGES_SHOWN],
-        kept=[change for change in row.changes if change.change == "left"],
-        sent={key: value for key, value in body.items() if value not in ("", None)}
-        | {"plan": row.plan}
-        | consent_fields(request),
     )

@@ -11,7 +11,7 @@ from starlette.responses import RedirectResponse, Response
 from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request
 from node.dashboard.sent_forms import form_token
-from node.state.changes.audit import is_undoable
+from node.dashboard.undo_offers import offers_undo
 from node.state.zone_view import find_readable_entry
 from node.util.text import is_whole_number
 from node.zone.dnssec.keys import CannotDecrypt, Keyring
@@ -79,5 +79,11 @@ def action_result(context: ApiContext, request: Request) -> dict[str, Any] | Non
     except KeyError, CannotDecrypt, ValueError:
         message = "Saved."
     # Anybody can write such a link, and the message does not say whose change one click would undo.
-    can_undo = entry is not None and entry.actor == request.identity.name and is_undoable(entry)
+    # After an undo, the button would be where the last one was, and a second click would bring the change back.
+    can_undo = (
+        entry is not None
+        and entry.actor == request.identity.name
+        and entry.request.kind != "change.undone"
+        and offers_undo(context.state(), entry, request.identity)
+    )
     return {"index": int(text), "text": message, "can_undo": can_undo}

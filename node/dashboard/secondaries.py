@@ -12,7 +12,7 @@ from node.dashboard.layout import form, page, render_page, url_part
 from node.dashboard.object_forms import find_edited, read_action
 from node.dashboard.preview import call_api, propose_or_preview, read_fields
 from node.dashboard.results import redirect_after
-from node.dashboard.zones import read_field
+from node.dashboard.zones import list_name_doubts, read_field
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.model.secondary_types import SecondaryZone
 from node.util.fields import keys_of, options, to_data
@@ -101,7 +101,8 @@ def show_source(context: ApiContext, request: Request) -> Response:
 def post_source(context: ApiContext, request: Request) -> Reply:
     """Preview or make a change of the primaries, unless ``action`` is refresh or promote."""
     sent = request.form
-    name = format_name(read_field("name", lambda: read_name(sent.get("zone") or sent.get("name", ""))))
+    apex = read_field("name", lambda: read_name(sent.get("zone") or sent.get("name", "")))
+    name = format_name(apex)
     values = {"zone": name}
     path = f"/zones/{url_part(name)}"
     title = f"Secondary zone {name}"
@@ -121,4 +122,5 @@ def post_source(context: ApiContext, request: Request) -> Reply:
         title=title,
         command=f"qdns zone show {quote_word(name)}",
         next_path="/zones",
+        errors=list_name_doubts(context.state(), apex),
     )

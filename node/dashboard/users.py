@@ -109,7 +109,7 @@ def _put_user(context: ApiContext, request: Request, name: str) -> Proposal | Re
         totp=b"" if "reset_totp" in sent else None,
     )
     # The event of the change names only what the user gets.
-    details = [f"-{scope}" for scope in before if scope not in scopes]
+    lost_scopes = [f"-{scope}" for scope in before if scope not in scopes]
     return propose_or_preview(
         context,
         request,
@@ -119,7 +119,7 @@ def _put_user(context: ApiContext, request: Request, name: str) -> Proposal | Re
         title=f"{'Change' if user else 'Add'} user {name}",
         command=f"qdns user {'set' if user else 'create'} {quote_word(name)}",
         message=f"User {name} {'changed' if user else 'added'}.",
-        details=details,
+        lines=lost_scopes,
         no_undo="The cluster keeps no previous passwords or sessions."
         if user
         else "You can delete the user later.",

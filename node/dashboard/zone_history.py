@@ -14,6 +14,7 @@ from node.api_types.field_types import Row
 from node.api_types.times import format_time
 from node.dashboard.layout import page
 from node.dashboard.sentences import event_summaries
+from node.dashboard.undo_offers import offers_undo
 from node.dashboard.zones import AUDIT_ENTRIES_READ, may_read_entry, render_zone_page, zones_of_entry
 from node.state.changes.audit_log import iter_newest
 from node.state.changes.plan_difference import Definition, PlanDifference
@@ -52,8 +53,8 @@ def _history_page(context: ApiContext, request: Request) -> Response:
         if is_wanted:
             before_restore = number < log.first_own
             identity = identity_for_entry(state, entry, request.identity, before_restore=before_restore)
-            can_undo = not before_restore and bool(entry.changes)
             with request.failures.isolate(f"change {entry.index}"):
+                can_undo = not before_restore and offers_undo(state, entry, request.identity)
                 rows.append(_entry_row(entry, zone.name, identity, can_undo=can_undo))
     return render_zone_page(
         "zone_history.html.j2",

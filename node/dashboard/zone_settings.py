@@ -25,7 +25,8 @@ from node.util.field_types import write_seconds
 from node.util.shell import quote_word
 from node.util.text import pluralize, split_list
 from node.zone.check import FINDINGS_OMITTED
-from node.zone.name import format_name
+from node.zone.contact import format_contact
+from node.zone.name import format_name, from_text
 from node.zone.zone import Zone
 
 FILE_BYTES_MAX = 1024 * 1024
@@ -60,6 +61,7 @@ def get_zone_settings(context: ApiContext, request: Request) -> Response:
         zone,
         tab="settings",
         command=f"qdns zone show {quote_word(row.zone)}",
+        contact=format_contact(from_text(row.contact)),
         policies=_POLICIES,
         is_read_only=is_read_only(state, zone),
         times=[(key, label, about, write_seconds(getattr(row, key))) for key, (label, about) in _TIMES.items()],
@@ -129,9 +131,8 @@ def _delete(context: ApiContext, request: Request, zone: Zone) -> Reply:
         command=f"qdns zone delete {quote_word(name)}",
         submit_label="Delete zone",
         is_destructive=True,
-        notes=[f"This deletes {records}."],
+        totals=f"This deletes {records}.",
         message=f"Zone {name} deleted.",
-        no_undo="The DNSSEC keys of the zone are deleted too." if zone.name in context.state().signing else "",
     )
 
 

@@ -1,5 +1,6 @@
 """The list of zones, and the header that all pages of one zone share."""
 
+import re
 from collections.abc import Callable, Collection
 from itertools import islice
 from typing import Any
@@ -20,7 +21,8 @@ from node.dashboard.paging import read_page
 from node.monitoring.delegations import delegation_status
 from node.state.changes.audit_log import iter_newest
 from node.state.model.token_scopes import Need, allows, includes_in_zone
-from node.state.state import AuditEntry, State, is_read_only
+from node.state.name_servers import is_internal
+from node.state.state import AuditEntry, State, is_read_only, parent_zone
 from node.state.zone_view import find_readable_entry
 from node.util.cancellation import until_cancelled
 from node.zone.name import Name, format_name, to_text, try_encode_labels
@@ -28,6 +30,8 @@ from node.zone.zone import Zone, sort_names
 
 AUDIT_ENTRIES_READ = 20_000
 """A page looks through at most this many entries of the audit log."""
+_USUAL_ZONE_NAME = re.compile(r"[a-z0-9._/-]+")
+"""Zones such as _acme-challenge.example.com and 0/25.2.0.192.in-addr.arpa (RFC 2317) are common, too."""
 
 
 @page("/zones", accepts_zone_scopes=True)
@@ -142,6 +146,21 @@ def read_field[T](field: str, read: Callable[[], T]) -> T:
         return read()
     except Problem as problem:
         raise invalid_body([(f"/{field}", problem.detail)]) from None
+
+
+def has_registrar(state: State, apex: Name) -> bool:
+    """Return whether a registrar delegates a zone, unlike an internal one or a subzone of this cluster."""
+    return not is_internal(apex) and parent_zone(state, apex) is None
+
+
+def list_name_doubts(state: State, apex: Name) -> list[str]:
+    """Return a question if the name of a new zone is allowed in DNS, but almost always a typing error."""
+    name = format_name(apex)
+    if apex in state.zones or _USUAL_ZONE_NAME.fullmatch(name):
+        return []
+    advice = "Domains have only letters, digits and hyphens, such as example.com. To correct it, go back."
+    typed = name.replace("\\032", " ")
+    return [f"Is “{typed}” the name that you meant? {advice}"]
 
 
 def recheck_delegation(context: ApiContext, request: Request) -> None:

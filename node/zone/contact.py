@@ -3,7 +3,7 @@
 import re
 from urllib.parse import unquote
 
-from node.zone.name import Name, format_name, is_within, iter_labels
+from node.zone.name import Name, format_name, is_within, iter_labels, parent, to_text
 
 _ADDRESS = r"[^\s<>@]+@[^\s<>@?]+"
 _WRAPPED_ADDRESS = re.compile(
@@ -22,6 +22,14 @@ def extract_address(text: str) -> str:
         return text
     local, _, domain = match["address"].partition("@")
     return f"{unquote(local) if match['scheme'] else local}@{domain}"
+
+
+def format_contact(contact: Name) -> str:
+    """Write a contact as an e-mail address; as an absolute name if no address would be read as the same contact."""
+    labels = list(iter_labels(contact))
+    if len(labels) < 2 or not labels[0].isascii() or any(map(_NOT_IN_MAILBOX.search, labels)):
+        return to_text(contact)
+    return f"{labels[0].decode()}@{format_name(parent(contact))}"
 
 
 def contact_problem(contact: Name, zone: Name) -> str | None:

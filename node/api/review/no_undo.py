@@ -1,6 +1,6 @@
 """The advice that a change will have no undo."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from node.api.review.outcome import Outcome
 from node.state.changes.audit import SIGNED_ZONE_DELETED, TOO_LARGE, is_undoable, read_changes
@@ -14,6 +14,12 @@ _NO_UNDO_REASONS = {
     ),
     TOO_LARGE: ", because it is too large for the audit log; only a backup can bring back the former records",
 }
+
+
+def why_final(warnings: Iterable[str]) -> str | None:
+    """Return why a reviewed write cannot be undone, which may be empty; None if it can."""
+    finals = (text.removeprefix(NO_UNDO) for text in warnings if text.startswith(NO_UNDO))
+    return next((text.removeprefix(", because ") for text in finals), None)
 
 
 def iter_no_undo_warnings(outcome: Outcome) -> Iterator[str]:

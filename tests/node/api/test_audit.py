@@ -151,7 +151,7 @@ def test_pages(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     assert "Undo this change Cancel" in text(preview.text)
     done = api.call("POST", path, data=hidden(preview))
     assert api.get(WWW).status_code == 200
-    assert f'action="/undo/{api.cluster.state.index}"' in api.get(done.headers["location"]).text
+    assert "Change undone." in api.get(done.headers["location"]).text
 
 
 def undo(api: Api, index: int) -> Any:

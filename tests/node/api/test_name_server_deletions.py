@@ -123,7 +123,7 @@ def test_preview_shows_both_losses_that_its_button_accepts(api: Api) -> None:
     api.put("/v1/zones/third.com", json={"nameservers": ["ns.lab.first.com"]}).raise_for_status()
     page = text(send(api, "/zones/lab.first.com/settings", action="delete").text)
     assert "the address of ns.lab.first.com" in page
-    assert "the delegation of lab.first.com" in page
+    assert "The delegation of lab.first.com" in page
 
 
 def test_dashboard_offers_no_button_before_the_upgrade_is_finished(api: Api) -> None:

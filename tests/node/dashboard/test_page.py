@@ -121,7 +121,7 @@ def test_undo_that_deletes_a_signed_zone_asks_first(api: Api) -> None:
     index = api.call("PUT", "/v1/zones/signed.test", json=body).json()["index"]
     sent = api.call("POST", f"/undo/{index}", data=fields(api.get("/new-zone"), next="/zones"))
     assert api.cluster.state.index == index
-    assert "this change cannot be undone" in api.get(sent.headers["location"]).text
+    assert "This cannot be undone. It deletes a signed zone" in text(api.get(sent.headers["location"]).text)
 
 
 def test_undo_of_something_changed_since_asks_first(api: Api) -> None:

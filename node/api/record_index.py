@@ -44,6 +44,7 @@ from node.zone.rrset import (
     A,
     RRset,
     is_plain_text,
+    join_strings,
     rdata_to_text,
     split_records,
 )
@@ -110,6 +111,11 @@ def _unquoted_text(rdata: bytes) -> str:
         return ""
     is_plain = text.isprintable() and text == text.strip() and is_plain_text(text)
     return text if is_plain else ""
+
+
+def joined_text(type_: int, rdata: bytes) -> str:
+    """Return the text of a TXT record that has several strings, as its receivers read it; else an empty text."""
+    return join_strings(rdata) if type_ == TXT and len(rdata) > 1 + rdata[0] else ""
 
 
 def record_text(record: IndexedRecord) -> str:
@@ -188,8 +194,11 @@ class _Source:
         short_name = relative_text(name, self.zone.name)
         lines = []
         for record in self.records_at(name):
-            comment = " ".join(record.comment.split())
-            lines.append((name, record.rrset.type, f"{short_name}\t{record_text(record)} {comment}".lower()))
+            text = record_text(record)
+            joined = joined_text(record.rrset.type, record.rdata) if record.rdata else ""
+            # A long text, such as a DKIM key, is shown joined, and need not be there twice.
+            more = " ".join(f"{record.comment} {'' if joined == text else joined}".split())
+            lines.append((name, record.rrset.type, f"{short_name}\t{text} {more}".lower()))
         return lines
 
 

@@ -17,7 +17,7 @@ from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_limit
 from node.api.http.routes import LIMIT, Route
 from node.api.name_order import LARGE_ZONE_RRSETS
-from node.api.record_index import RecordList, cut_zone_name, natural_key
+from node.api.record_index import RecordList, cut_zone_name, joined_text, natural_key
 from node.api.waiting.caches import find_withdrawn_use
 from node.api_types.records import MatchKind, SearchMatch, SearchResult
 from node.health.selection import SERVICE_TYPES
@@ -121,7 +121,7 @@ class SearchQuery:
                 continue
             for rdata in rrset.rdatas + rrset.disabled_rdatas:
                 if rrset.type in _READABLE_TYPES:
-                    if self._part in rdata.lower():
+                    if self._part in rdata.lower() or self._longest in joined_text(rrset.type, rdata).lower():
                         return True
                 elif self._longest in rdata_to_text(rrset.type, rdata).lower():
                     return True
@@ -151,7 +151,8 @@ class SearchQuery:
             return False
         if rrset.type == TXT and b"." not in rdata and b":" not in rdata:
             return False  # such as a DKIM key, which is long
-        text = re.sub("ip[46]:", " ", rdata_to_text(rrset.type, rdata).lower())  # SPF (RFC 7208 section 5.6)
+        text = f"{rdata_to_text(rrset.type, rdata)} {joined_text(rrset.type, rdata)}"
+        text = re.sub("ip[46]:", " ", text.lower())  # SPF (RFC 7208 section 5.6)
         return any(_overlaps(_read_network(address), self.network) for address in _ADDRESS.findall(text))
 
 
@@ -298,7 +299,8 @@ def _rrset_rows(
         is_disabled = rrset.disabled or rdata in rrset.disabled_rdatas
         note = ", ".join(filter(None, (remark, "disabled" if is_disabled else "", rrset.comment_of(rdata))))
         data = rdata_to_text(rrset.type, rdata)
-        if query.matches(f"{to_text(rrset.name)} {data} {note}") and query.has_address(rrset, rdata):
+        text = f"{to_text(rrset.name)} {data} {joined_text(rrset.type, rdata)} {note}"
+        if query.matches(text) and query.has_address(rrset, rdata):
             yield _row(
                 "record", zone, rrset.name, type_to_text(rrset.type), data, note, current_ttl(state, rrset)
             )

@@ -122,3 +122,16 @@ def test_search_field_shows_the_search_only(filled: Api) -> None:
         (field,) = re.findall(r'<input id="search"[^>]*>', filled.get(path).text)
         value = re.search(' value="(.*?)"', field)
         assert (value and value[1]) == expected
+
+
+@pytest.mark.parametrize("has_index", [False, True])
+@pytest.mark.parametrize("words", ["include:Mailer.example", "198.51.100.77", "ktail"])
+def test_text_across_two_strings_is_found(
+    api: Api, monkeypatch: pytest.MonkeyPatch, words: str, has_index: bool
+) -> None:
+    rdatas = ['"v=spf1 include:mai" "ler.example ip4:198.51." "100.77"', f'"{"k" * 255}" "tail"']
+    api.put("/v1/zones/example.org/rrsets/split.example.org/TXT", json={"rdatas": rdatas}).raise_for_status()
+    if has_index:
+        monkeypatch.setattr(search, "LARGE_ZONE_RRSETS", 0)
+        assert "split" in text(api.get(f"/zones/example.org?q={words}").text)
+    assert [row["name"] for row in api.get(f"/v1/search?q={words}").json()["items"]] == ["split.example.org"]

@@ -9,14 +9,18 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request
 from node.api.http.problem_details import Problem
 from node.api.v1 import push
+from node.api_types.field_types import Row
 from node.dashboard.layout import form, page, render_page
 from node.dashboard.object_forms import fields_by_name, find_edited, read_action, read_with_secrets
 from node.dashboard.paging import read_page
 from node.dashboard.preview import call_api
 from node.dashboard.results import redirect_after
+from node.monitoring.delivery_problems import find_push_problems
 from node.state.model.command_types import TARGET_KEYS, Target
+from node.state.state import State, iter_publishers
 from node.util.fields import keys_of
 from node.util.shell import quote_word
+from node.zone.name import format_name
 
 PATH = "/settings/push"
 _CONTROLS: dict[Literal["pause", "resume", "refresh"], str] = {
@@ -40,6 +44,8 @@ def list_targets(context: ApiContext, request: Request) -> Response:
         tab="push",
         command="qdns push list",
         targets=targets,
+        alarms=_find_alarms(context, targets),
+        known_zones=_find_known_zones(context.state()),
         edited=edited,
         target_type=target_type,
         titles=keys_of(Target)["type"].labelled_choices,
@@ -48,6 +54,23 @@ def list_targets(context: ApiContext, request: Request) -> Response:
         else {},
         key_names=[key.name for key in context.tsig_keys()],
     )
+
+
+def _find_alarms(context: ApiContext, targets: list[Row]) -> dict[str, str]:
+    """Return what the status reports as critical, by target."""
+    state = context.state()
+    return {
+        problem.subject: problem.text
+        for target in targets
+        if target["name"] in state.targets  # it may have been deleted just now
+        for problem in find_push_problems(state, target, context.cluster.now_ms())
+        if problem.severity == "critical"
+    }
+
+
+def _find_known_zones(state: State) -> set[str]:
+    """Return the zones that have something to push. A service may be in a zone that only a target serves."""
+    return set(map(format_name, {*state.zones, *(publisher.zone for _, publisher in iter_publishers(state))}))
 
 
 @page(PATH + "/{name}/diff")

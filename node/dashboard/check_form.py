@@ -1,5 +1,6 @@
 """The fields of a health check in a form. Each kind of check shows, and reads, only its own."""
 
+import re
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
@@ -14,6 +15,11 @@ KINDS = {scheme: row.label for scheme, row in CHECK_TYPES.items() if scheme != "
 PORT_SCHEMES = [scheme for scheme, row in CHECK_TYPES.items() if row.default_port is not None]
 UNPROBED_SCHEMES = [scheme for scheme, row in CHECK_TYPES.items() if not row.is_probed]
 _KEYS_IN_URL = ("query_name", "query_type", "service")
+_ESCAPED_KEYS = ("send", "expect")
+"""Their fields take escapes such as ``\\r\\n``. A regular expression has the same ones, so it is stored as typed."""
+_LOST = r"[\x00-\x1f\x7f]|\A\s|\s\Z"
+"""What a field of one line loses: control characters, and white space at either end."""
+_ESCAPE = re.compile(r"\\(?:[\\rnt]|x[0-7][0-9a-fA-F]|u(?![dD][89a-fA-F])[0-9a-fA-F]{4})")
 
 
 class CheckField(NamedTuple):
@@ -58,7 +64,25 @@ def shown_values(check: Check) -> dict[str, str]:
     for key, _ in FIELDS:
         written = key.write(getattr(check, key.attribute))
         values[key.name] = "" if written == key.default and not key.is_flag else key.write_typed(written)
+    values |= {name: re.sub(rf"\\|{_LOST}", _write_escape, values[name]) for name in _ESCAPED_KEYS}
+    # In a pattern, a backslash before such a character changes nothing, unless it is the second of two.
+    values["expect_body"] = re.sub(
+        rf"(\\\\)|\\?(?:{_LOST})", lambda match: match[1] or _write_escape(match), check.expect_body
+    )
     return values
+
+
+def _write_escape(match: re.Match[str]) -> str:
+    """Return the escape for the last character of a match."""
+    character = match[0][-1]
+    if character.isascii():
+        return character.encode("unicode_escape").decode().replace(" ", r"\x20")
+    return rf"\u{ord(character):04x}"
+
+
+def _read_escapes(text: str) -> str:
+    """Replace the escapes of a text with their characters. Any other backslash stays."""
+    return _ESCAPE.sub(lambda match: match[0].encode().decode("unicode_escape"), text)
 
 
 def read_check_fields(sent: Mapping[str, str], present: Check | None) -> dict[str, Any]:
@@ -78,11 +102,12 @@ def read_check_fields(sent: Mapping[str, str], present: Check | None) -> dict[st
         if scheme not in schemes:
             continue
         text = sent.get(key.name, shown.get(key.name, ""))
-        # A field loses line breaks, as in send = "PING\r\n". If it was not edited, the value must keep them.
-        if shown.get(key.name) and text == shown[key.name].replace("\r", "").replace("\n", "").strip():
-            text = shown[key.name]
-        if text:
-            table[key.name] = key.read_typed(text)
+        if not text:
+            continue
+        if text == shown.get(key.name):  # else a pattern with a line break would be saved in another notation
+            table[key.name] = key.write(getattr(present, key.attribute))
+        else:
+            table[key.name] = key.read_typed(_read_escapes(text) if key.name in _ESCAPED_KEYS else text)
     try:
         read_data(Check, table)
     except Problem as problem:

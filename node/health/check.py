@@ -276,7 +276,7 @@ class Check(Spec, frozen=True):
         Key(
             "data to send over TCP or UDP",
             label="Send",
-            hint="Text to send to the server",
+            hint=r"Text to send to the server. Write a line break as \r\n, and a backslash as \\",
             max_length=TEXT_CHARACTERS_MAX,
         ),
     ] = ""
@@ -285,7 +285,7 @@ class Check(Spec, frozen=True):
         Key(
             "text that the response must contain; for `dns`, a record",
             label="Response must contain",
-            hint="For DNS, the data of a record",
+            hint=r"Write a line break as \r\n. For DNS, the data of a record",
             max_length=TEXT_CHARACTERS_MAX,
         ),
     ] = ""

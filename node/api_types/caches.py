@@ -75,3 +75,15 @@ class ServerUse(Struct):
         if not self.zones:
             return "unknown"
         return "cached" if self.cached.left_s else None
+
+    @property
+    def own_name(self) -> str:
+        """The only name that still has the address, if that may be the server's own; else an empty text.
+
+        Only the operator knows. Asked for by that name, the server is safe in spite of these records.
+        """
+        names = {record.name for record in self.published}
+        has_only_addresses = all(record.type in ("A", "AAAA") for record in self.published)
+        is_whole = self.published_count == len(self.published)
+        is_plain = has_only_addresses and is_whole and names.isdisjoint(self.needed_by)
+        return min(names) if len(names) == 1 and is_plain else ""

@@ -16,8 +16,8 @@ _EFFECTS = {
     "ipv4_down": ("service is down for IPv4", "services are down for IPv4"),
     "fail_open": ("service keeps failed endpoints in DNS", "services keep failed endpoints in DNS"),
     "endpoint_down": (
-        "service now points to its other endpoints",
-        "services now point to their other endpoints",
+        "service points to its other endpoints",
+        "services point to their other endpoints",
     ),
 }
 """Singular and plural for each ``StatusProblem.effect``, the worst first."""

@@ -1,16 +1,20 @@
 """The badges of zones and services: pairs of a text and a tone of ``components.html.j2``."""
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator
 
 from node.api.http.names import read_name
+from node.api.record_index import natural_key
 from node.api_types.zones import DelegationState, DelegationStatus, DsState
 from node.cluster.delegation_checks import DelegationChecks
+from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.monitoring.delegations import delegation_status
-from node.state.endpoints import counted_states, drained_keys
+from node.state.endpoints import counted_states, effective_overrides
+from node.state.explanation_types import Condition, ServiceHealth
+from node.state.service_explanation import find_reasons
 from node.state.service_health import assess_service
 from node.state.state import ServiceState, State, is_catalog
-from node.zone.name import Name
+from node.util.object_cache import cache_on_argument
 from node.zone.zone import Zone
 
 Badge = tuple[str, str]
@@ -29,8 +33,10 @@ _DS_BADGES: dict[DsState, Badge] = {
     "wrong": ("Wrong DS", "bad"),
 }
 _SERVICE_TONES = {"critical": "bad", "warning": "warn", "note": "info", "ok": "ok"}
-_judged: dict[Name, tuple[ServiceState, bool]] = {}
-"""The last judged state of each service, and whether it is failing. Every page counts them, some in the event loop."""
+_HEADLINES: dict[Condition, str] = {"down": "Down", "ipv4_down": "Down for IPv4", "failing": "Failing"}
+_ENDPOINT_WORDS = ("up", "down", "undecided", "on hold", "not in DNS", *OVERRIDE_TEXTS.values())
+"""In the order in which a badge counts them."""
+health_of_service = cache_on_argument(assess_service)
 
 
 def zone_badges(checks: DelegationChecks, state: State, zone_name: str) -> list[Badge]:
@@ -100,38 +106,58 @@ def frozen_badge(stored: ServiceState) -> Badge:
 
 
 def health_badge(stored: ServiceState) -> Badge:
-    """Return how many endpoints of a service are up, such as "2 of 3 up" or "1 up, 1 drained"."""
-    drained = drained_keys(stored)
-    verdicts = ["drained" if key in drained else row.verdict for key, row in counted_states(stored).items()]
-    if not verdicts:
+    """Return what DNS answers if that is not the usual, and how the endpoints are: "No address, 2 forced down"."""
+    health = health_of_service(stored)
+    if health.state == "checking":
+        return "Not checked yet", ""
+    if not stored.endpoints:
         return "No endpoints", ""
-    text = _count_verdicts(verdicts)
-    health = assess_service(stored)
-    if not health.has_address and "down" not in verdicts:
-        text = f"No address, {text}" if drained else "No address"
-    elif unresolved := sum(bool(host.unresolved_ms) for host in stored.hosts.values()):
-        text += (
-            f", {unresolved} unresolved"  # such a name keeps its last addresses for an hour, and they may be up
-        )
-    return ("Not checked yet", "") if health.state == "checking" else (text, _SERVICE_TONES[health.severity])
+    parts = [_find_headline(health), _count_endpoints(stored)]
+    # Such a name keeps its last addresses for an hour, and they may be up.
+    if unresolved := sum(bool(host.unresolved_ms) for host in stored.hosts.values()):
+        parts.append(f"{unresolved} unresolved")
+    return ", ".join(filter(None, parts)), _SERVICE_TONES[health.severity]
 
 
-def _count_verdicts(verdicts: Sequence[str]) -> str:
-    counts = Counter(sorted(verdicts, key=("up", "down", "undecided", "drained").index))
-    if not counts["drained"]:
-        return f"{counts['up']} of {len(verdicts)} up"
+def _find_headline(health: ServiceHealth) -> str:
+    if health.fallback:
+        return "Fallback answers"
+    if not health.has_address:
+        return "No address"
+    return "No IPv4 address" if health.state == "no_address" else _HEADLINES.get(health.state, "")
+
+
+def _count_endpoints(stored: ServiceState) -> str:
+    """Return "2 of 3 up" if verdicts alone decide, or else a text such as "1 up, 1 drained"."""
+    counts = Counter(sorted(_iter_endpoint_words(stored), key=_ENDPOINT_WORDS.index))
+    if counts.keys() <= {"up", "down", "undecided"}:
+        return f"{counts['up']} of {counts.total()} up"
     return ", ".join(f"{count} {word}" for word, count in counts.items())
+
+
+def _iter_endpoint_words(stored: ServiceState) -> Iterator[str]:
+    """Yield a word for each endpoint. One counts as up only if it is in DNS, or stands by to take over."""
+    overrides = effective_overrides(stored)
+    reasons = find_reasons(stored)
+    for key, row in counted_states(stored).items():
+        if key in overrides:
+            yield OVERRIDE_TEXTS[overrides[key].kind]
+        elif row.verdict != "up" or key in stored.published or reasons[key] == "standby":
+            yield row.verdict
+        else:
+            yield "on hold" if reasons[key] in ("waiting", "flapping") else "not in DNS"
 
 
 def count_failing_services(state: State) -> int:
     """Return the number of services whose health is a warning or worse."""
-    if len(_judged) > 2 * len(state.whole.services):  # most of them have been deleted
-        _judged.clear()
-    count = 0
-    for fqdn, stored in state.services.items():
-        judged, is_failing = _judged.get(fqdn, (None, False))
-        if judged is not stored:
-            is_failing = assess_service(stored).severity in ("critical", "warning")
-            _judged[fqdn] = stored, is_failing
-        count += is_failing
-    return count
+    return sum(
+        health_of_service(stored).severity in ("critical", "warning") for stored in state.services.values()
+    )
+
+
+@cache_on_argument
+def rank_service(stored: ServiceState) -> tuple[int, bool, tuple[bytes, ...]]:
+    """Return the key that sorts services: the worst first, those that are up last, and then by name."""
+    health = health_of_service(stored)
+    name_key = natural_key(stored.service.fqdn, from_left=True)
+    return list(_SERVICE_TONES).index(health.severity), health.state == "up", name_key

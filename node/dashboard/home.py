@@ -1,8 +1,9 @@
 """Home: open problems, the checklist of the first start, totals, services and recent activity."""
 
 import asyncio
+import heapq
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
@@ -10,32 +11,46 @@ from starlette.responses import RedirectResponse, Response
 
 from node.api.context import ApiContext
 from node.api.http.http_types import Compute, Reply, Request
-from node.api.record_index import natural_key
 from node.api.traffic import RANGES_S, ask_nodes
 from node.api_types.field_types import Row
 from node.api_types.problem_summary import SERVICE_FAILURES, count_running, merge_problems
 from node.api_types.problems import StatusProblem
 from node.api_types.services import ServiceSummary
 from node.api_types.status import ClusterStatus
-from node.dashboard.badges import Badge, frozen_badge, health_badge
+from node.dashboard.badges import frozen_badge, health_badge, health_of_service, rank_service
 from node.dashboard.layout import as_sentence, find_names, page, render_page, url_part
 from node.dashboard.sentences import activity_lines
 from node.dashboard.traffic import read_range, summarize
 from node.health.terms import PING_ADVICE
 from node.monitoring.cluster_status import build_status
+from node.monitoring.service_problems import name_of_service, shared_service_row
 from node.probe.history import uptime_percent
 from node.state.changes.older_events import iter_kept_events
-from node.state.state import ZoneView
+from node.state.explanation_types import Condition
+from node.state.service_health import describe_fallback
+from node.state.state import ServiceState, State, ZoneView
 from node.stats.reader import TrafficQuestion
+from node.util.cancellation import until_cancelled
 from node.util.shell import format_command
 from node.util.text import pluralize
-from node.zone.name import Name, format_name
 
 SERVICES_SHOWN = 8
 ACTIVITY_SHOWN = 8
 PROBLEMS_SHOWN = 100
 _TONES = {"critical": "bad", "warning": "warn", "note": "info"}
-_TONE_ORDER = ("bad", "warn", "info", "", "ok")
+_COUNTED_AS: dict[Condition, str] = {
+    "up": "healthy",
+    "overridden": "with overrides",
+    "fallback": "on fallback",
+    "maintenance": "in maintenance",
+    "degraded": "degraded",
+    "no_address": "missing addresses",
+    "failing": "failing",
+    "ipv4_down": "down for IPv4",
+    "down": "down",
+    "checking": "not checked",
+    "unused": "without endpoints",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,19 +111,14 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
         charted = last_hour
 
     def show(context: ApiContext) -> Response:
-        status = build_status(context, answers)
+        status = build_status(context, answers, has_services=False)
         state = context.state()
-        make_badge = frozen_badge if status.frozen else health_badge
-        badges = {fqdn: make_badge(stored) for fqdn, stored in state.services.items()}
-        tones = Counter(tone for _, tone in badges.values())
-        words = {
-            "ok": "healthy",
-            "info": "with overrides",
-            "warn": "degraded",
-            "bad": "down",
-            "": "not checked",
-        }
-        banners = _iter_banners(status, find_names(context, request))
+        services = list(state.services.values())
+        # Only a service that is not plainly up can have a failure for a banner to describe.
+        status.services = request.failures.build_rows(
+            until_cancelled(filter(_is_remarkable, services)), shared_service_row, name_of_service
+        )
+        banners = _iter_banners(state, status, find_names(context, request))
         return render_page(
             "home.html.j2",
             context,
@@ -122,8 +132,9 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
             last_hour=summarize(last_hour),
             problems=list(islice(banners, PROBLEMS_SHOWN)),
             has_more_problems=any(banners),
-            services=_service_rows(context, badges),
-            services_note=", ".join(f"{tones[tone]} {word}" for tone, word in words.items() if tones[tone]),
+            services=_service_rows(context, services, is_frozen=bool(status.frozen)),
+            service_count=len(services),
+            services_note=_count_services(services, is_frozen=bool(status.frozen)),
             signed_zones=sum(zone.is_signed for zone in state.zones.values()),
             has_receivers=bool(state.receivers or state.sealed_receivers),
             activity=list(
@@ -134,32 +145,50 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
     return Compute(lambda: show(context.for_thread()))
 
 
-def _service_rows(context: ApiContext, badges: Mapping[Name, Badge]) -> list[Row]:
+def _is_remarkable(stored: ServiceState) -> bool:
+    return health_of_service(stored).is_remarkable
+
+
+def _count_services(services: Sequence[ServiceState], *, is_frozen: bool) -> str:
+    """Return a text such as "7 healthy, 1 down". A node that learns of no new verdicts calls none healthy."""
+    counts = Counter(health_of_service(stored).state for stored in services)
+    if is_frozen:
+        counts["checking"] += counts.pop("up", 0)
+    return ", ".join(f"{counts[state]:,} {word}" for state, word in _COUNTED_AS.items() if counts[state])
+
+
+def _service_rows(context: ApiContext, services: Sequence[ServiceState], *, is_frozen: bool) -> list[Row]:
     """Return the first services, those with failures before the others."""
+    make_badge = frozen_badge if is_frozen else health_badge
     rows: list[Row] = []
-    for fqdn in sorted(
-        badges, key=lambda fqdn: (_TONE_ORDER.index(badges[fqdn][1]), natural_key(fqdn, from_left=True))
-    )[:SERVICES_SHOWN]:
-        bars = context.prober.history.availability(fqdn)
+    for stored in heapq.nsmallest(SERVICES_SHOWN, services, key=rank_service):
+        bars = context.prober.history.availability(stored.service.fqdn)
         cells = [{"degraded": "some"}.get(bar.state, bar.state) for bar in bars]
         rows.append(
-            {"fqdn": format_name(fqdn), "badge": badges[fqdn], "cells": cells, "percent": uptime_percent(bars)}
+            {
+                "fqdn": name_of_service(stored),
+                "badge": make_badge(stored),
+                "cells": cells,
+                "percent": uptime_percent(bars),
+            }
         )
     return rows
 
 
-def _iter_banners(status: ClusterStatus, names: set[str]) -> Iterator[ProblemBanner]:
+def _iter_banners(state: State, status: ClusterStatus, names: set[str]) -> Iterator[ProblemBanner]:
     """Yield the problems, the worst first. The failed endpoints and host names of a service share one banner."""
     services = {service.fqdn: service for service in status.services}
+    fqdns = set(map(name_of_service, state.services.values()))
     zones = {zone.zone for zone in status.zones}
+    severities = list(_TONES)
     failing = set()
     has_ping_advice = False
     # Among problems of one severity, those of services come first: users notice them.
     for problem in sorted(
         merge_problems(status),
         key=lambda problem: (
-            list(_TONES).index(problem.severity),
-            problem.subject not in services and problem.code not in SERVICE_FAILURES,
+            severities.index(problem.severity),
+            problem.subject not in fqdns and problem.code not in SERVICE_FAILURES,
         ),
     ):
         if status.behind and problem.code == "data_outdated":  # every page has this banner
@@ -178,7 +207,7 @@ def _iter_banners(status: ClusterStatus, names: set[str]) -> Iterator[ProblemBan
         if has_ping_advice:
             text = text.replace(f": {PING_ADVICE}", "")
         has_ping_advice |= PING_ADVICE in text
-        target = _next_page(problem, is_service=service is not None, is_zone=problem.subject in zones)
+        target = _next_page(problem, is_service=problem.subject in fqdns, is_zone=problem.subject in zones)
         command = "" if " ".join(problem.next[1:]).startswith(target.commands) else format_command(problem.next)
         yield ProblemBanner(
             _TONES[problem.severity], title, text, cause, problem.since_at, command, target.button, target.path
@@ -200,11 +229,11 @@ def _describe_failure(problem: StatusProblem, service: ServiceSummary) -> tuple[
     title = (
         f"{service.labels[down[0].address]} is down." if len(down) == 1 else f"{len(down)} endpoints are down."
     )
-    return (
-        title,
-        f"{service.fqdn} now points to {pluralize(service.published_endpoint_count, 'other endpoint')}.",
-        cause,
-    )
+    # The answer need not have changed: the endpoint may be a standby that was never in it.
+    text = f"{service.fqdn} points to {pluralize(service.published_endpoint_count, 'other endpoint')}"
+    if service.health.fallback:
+        text += f"; {describe_fallback(service.health.fallback)}"
+    return title, f"{text}.", cause
 
 
 def _next_page(problem: StatusProblem, *, is_service: bool, is_zone: bool) -> _NextPage:

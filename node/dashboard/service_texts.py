@@ -8,9 +8,11 @@ from typing import NamedTuple
 from node.api_types.services import EndpointRow, ServiceSummary
 from node.health.check import describe_check, describe_hosts, write_check
 from node.health.endpoint_texts import STATES, describe_addresses, describe_author, shown_state, words_of
+from node.health.selection import WITHDRAWN
 from node.health.service import Service
 from node.health.terms import RATE_LIMITED, is_rate_limited
 from node.probe.history import Bar, Cell, uptime_percent
+from node.state.state import ServiceState
 from node.util.text import format_seconds, pluralize
 
 _PRESENCE_NOTES = {
@@ -30,8 +32,18 @@ class EndpointSummary(NamedTuple):
     note: str
 
 
-def summarize_endpoint(service: ServiceSummary, endpoint: EndpointRow) -> EndpointSummary:
-    """Return a summary such as "Down", "HTTP 503", since when, and "kept in DNS"."""
+def summarize_endpoint(stored: ServiceState, service: ServiceSummary, endpoint: EndpointRow) -> EndpointSummary:
+    """Return a summary such as "Down", "HTTP 503", since when, and "kept in DNS". ``service`` is that of ``stored``."""
+    host = stored.hosts.get(endpoint.host or endpoint.address)
+    summary = _summarize_state(service, endpoint, is_pool=host is not None and host.publisher is not None)
+    if endpoint.published or endpoint.verdict == "down" or endpoint.override_kind in WITHDRAWN:
+        return summary
+    # Nothing else on the row says why it gets no visitors.
+    note = summary.note or f"not in DNS: {endpoint.why_not_published}"
+    return summary._replace(tone="info" if summary.tone == "ok" else summary.tone, note=note)
+
+
+def _summarize_state(service: ServiceSummary, endpoint: EndpointRow, *, is_pool: bool) -> EndpointSummary:
     state = shown_state(endpoint.verdict, endpoint.reason, endpoint.override_kind)
     _, badge, tone, _ = words_of(state)
     failures = [vote for vote in endpoint.votes if not vote.up]
@@ -46,10 +58,8 @@ def summarize_endpoint(service: ServiceSummary, endpoint: EndpointRow) -> Endpoi
 
     if state == "unresolved":
         return EndpointSummary(badge, tone, cause="the host name has no address", since_at=None, note="")
-    if not service.checked:
-        return EndpointSummary(
-            "Not checked" if endpoint.published else badge, tone="", cause="", since_at=None, note=""
-        )
+    if not service.checked and not is_pool and state == "up":  # a pool has checks of its own
+        return EndpointSummary("Not checked", tone="", cause="", since_at=None, note="")
     if not endpoint.voted_on and not endpoint.host:
         verdicts = [row.verdict for row in service.addresses_of(endpoint)]
         tone = "warn" if tone == "ok" and "down" in verdicts else tone

@@ -127,7 +127,7 @@ def find_own_problems(
     if context.node in replica.replica_names:
         nodes = [row for row in nodes if row.name == context.node]
     pushes = target_rows(state, context.pushes(), search)
-    return find_problems(search, context, state, replica, nodes, answers, pushes, {}, is_for_people=False)
+    return find_problems(search, context, state, replica, nodes, answers, pushes, is_for_people=False)
 
 
 def _own_state(context: NodeContext, status: RaftStatus) -> NodeState:
@@ -200,8 +200,13 @@ def _probe_row(probes: ProbeSummary) -> ProberStatus:
     )
 
 
-def build_status(context: NodeContext, answers: Mapping[str, PeerAnswer]) -> ClusterStatus:
-    """Return the status document from this node's view and the status of the others."""
+def build_status(
+    context: NodeContext, answers: Mapping[str, PeerAnswer], *, has_services: bool = True
+) -> ClusterStatus:
+    """Return the status document from this node's view and the status of the others.
+
+    Without ``has_services``, it has the problems of services, but not their rows, which take most of the time.
+    """
     state = context.state()
     replica = context.cluster.status()
     search = ProblemSearch()
@@ -213,14 +218,12 @@ def build_status(context: NodeContext, answers: Mapping[str, PeerAnswer]) -> Clu
     blocked_by = nodes_blocking_upgrade(newest, nodes) if newest > state.format else ()
     zones = search.build_rows(sort_names(state.zones), lambda name: _zone_summary(state, name), format_name)
     pushes = target_rows(state, context.pushes(), search)
-    services = dict(
-        search.build_rows(
-            until_cancelled(sort_names(state.services)),
-            lambda fqdn: (fqdn, service_row(state.services[fqdn])),
-            format_name,
-        )
+    services = search.build_rows(
+        until_cancelled(sort_names(state.services if has_services else ())),
+        lambda fqdn: service_row(state.services[fqdn]),
+        format_name,
     )
-    problems = find_problems(search, context, state, replica, nodes, answers, pushes, services)
+    problems = find_problems(search, context, state, replica, nodes, answers, pushes)
     return ClusterStatus(
         cluster=context.cluster_name,
         health=health_of(problems),
@@ -234,7 +237,7 @@ def build_status(context: NodeContext, answers: Mapping[str, PeerAnswer]) -> Clu
         state_digest=own.state_digest or "",
         format=LogFormats(present=state.format, newest=newest, blocked_by=list(blocked_by)),
         nodes=[readable_row(state, row) for row in nodes],
-        services=list(services.values()),
+        services=services,
         frozen=context.dns.freshness.frozen_reason() or UNSET,
         behind=context.behind_reason() or UNSET,
         pushes=pushes,

@@ -54,8 +54,10 @@ class ProblemSearch(Failures):
         A check that fails keeps its earlier problems, or the receivers would be told that these have ended.
         """
         problems = self.results[name] = []
-        with self.isolate(name):
+        try:  # ``isolate`` would double the time for thousands of services
             problems += find(*arguments, **options)
+        except Exception as error:
+            self._note(name, error)
         if name in self.parts:
             keys = {(problem.code, problem.subject) for problem in problems}
             earlier = self._earlier.get(name, ())

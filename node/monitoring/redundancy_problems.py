@@ -23,6 +23,7 @@ from node.state.model.token_scopes import zones_of
 from node.state.state import EndpointState, ServiceState, State, find_followers
 from node.util.cancellation import until_cancelled
 from node.util.faults import FaultSeverity
+from node.util.object_cache import cache_on_argument
 from node.util.text import and_more, pluralize
 from node.zone.name import Name, format_name
 from node.zone.zone import sort_names
@@ -89,7 +90,7 @@ def find_dissent_problems(state: State, file_tokens: Sequence[Token], now_ms: in
     customer_zones = _find_customer_zones(state, file_tokens)
     groups: dict[tuple[str, FaultSeverity], list[_Dissent]] = defaultdict(list)
     for stored in until_cancelled(state.services.values()):
-        if _has_down_vote(stored):
+        if _has_split_votes(stored):
             for node, dissent in _iter_dissents(state, stored, now_ms):
                 is_of_customer = dissent.is_limited and stored.zone in customer_zones
                 groups[node, "note" if is_of_customer else "warning"].append(dissent)
@@ -108,8 +109,9 @@ def _find_customer_zones(state: State, file_tokens: Sequence[Token]) -> set[Name
     return zones
 
 
-def _has_down_vote(stored: ServiceState) -> bool:
-    return any(not vote.up for _, health in stored.endpoints for _, vote in health.votes)
+@cache_on_argument
+def _has_split_votes(stored: ServiceState) -> bool:
+    return any(len({vote.up for _, vote in health.votes}) > 1 for _, health in stored.endpoints)
 
 
 def _iter_dissents(state: State, stored: ServiceState, now_ms: int) -> Iterator[tuple[str, _Dissent]]:
@@ -180,12 +182,14 @@ def _describe_lost_nodes(state: State, nodes: Collection[NodeStatus]) -> dict[st
     return {member.name: lost[member.name] for member in state.members if member.name in lost}
 
 
+@cache_on_argument
 def _has_own_voting(stored: ServiceState) -> bool:
     """Return whether something other than a majority of all voters may decide."""
     service = stored.service
     return service.rule != _DEFAULT_RULE or any(endpoint.probe_from for endpoint in service.endpoints)
 
 
+@cache_on_argument
 def _has_withdrawn_vote(stored: ServiceState) -> bool:
     return any(health.withdrawn_votes for _, health in stored.endpoints)
 

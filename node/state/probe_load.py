@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable
 from node.state.endpoints import iter_voted_endpoints
 from node.state.state import ServiceState, State
 from node.util.cancellation import until_cancelled
+from node.util.object_cache import cache_on_argument
 from node.util.text import pluralize
 from node.zone.name import Name
 
@@ -52,6 +53,7 @@ def describe_probe_load(state: State, fqdns: Collection[Name] | None = None) -> 
     )
 
 
+@cache_on_argument
 def _probe_rates(stored: ServiceState) -> dict[str, float]:
     """Return the probes per second of a service, by the address or host name that gets them."""
     check = stored.service.check

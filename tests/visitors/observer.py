@@ -5,7 +5,6 @@ from collections.abc import Iterator
 from itertools import product
 from typing import NamedTuple
 
-from node.api_types.builders.services import service_row
 from node.monitoring import service_problems
 from node.state.exposure import find_exposure
 from node.state.state import find_publisher
@@ -175,9 +174,7 @@ class Observer:
     def _has_critical_problem(self, name: str) -> bool:
         state = self._nodes.state
         stored = state.services[from_text(name)]
-        problems = service_problems.find_service_problems(
-            state, service_row(stored), stored, self._world.now_ms
-        )
+        problems = service_problems.find_service_problems(state, stored, self._world.now_ms)
         return any(problem.severity == "critical" for problem in problems)
 
     def _check_push_target(self) -> None:

@@ -74,9 +74,9 @@ def test_list_has_the_other_rows(
 @pytest.mark.parametrize(
     ("path", "builder"),
     [
-        ("/", "node.monitoring.cluster_status.service_row"),
+        ("/", "node.dashboard.home.shared_service_row"),
         ("/", "node.dashboard.sentences.entry_lines"),
-        ("/services", "node.dashboard.service_pages._first_cause"),
+        ("/services", "node.dashboard.service_pages._describe_trouble"),
         ("/zones", "node.dashboard.zones._list_row"),
         ("/zones/example.org", "node.dashboard.zone_records._row"),
         ("/zones/example.org", "node.dashboard.zone_records._find_problems"),

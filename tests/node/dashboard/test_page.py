@@ -35,7 +35,7 @@ def test_home_shows_a_failure_once_with_its_cause(api: Api) -> None:
     assert page.headers["content-type"] == "text/html; charset=utf-8"
     shown = text(page.text)
     for expected in (
-        "2001:db8::12 is down. www.example.org now points to 2 other endpoints. HTTP 503 from ns1, ns2",
+        "2001:db8::12 is down. www.example.org points to 2 other endpoints. HTTP 503 from ns1, ns2",
         f"ns2 is connected; its status is unknown: connection refused 127.0.0.2:{CLOSED_PORT}",
         "Services 1 1 degraded",
         "www.example.org 1 of 3 up",
@@ -287,7 +287,7 @@ def test_home_does_not_count_a_fallback_as_an_endpoint(api: Api) -> None:
     api.cluster.vote("192.0.2.10", True)
     api.cluster.vote("2001:db8::12", False)
     assert "2001:db8::99" in api.cluster.state.services[WWW].published
-    assert "now points to 2 other endpoints" in text(api.get("/").text)
+    assert "points to 2 other endpoints" in text(api.get("/").text)
 
 
 def test_home_gives_the_ping_advice_once(cluster: FakeCluster) -> None:

@@ -1,5 +1,6 @@
 """The pages and forms of services."""
 
+import html
 import re
 
 import pytest
@@ -9,7 +10,7 @@ from node.api.waiting import all_servers, caches
 from node.cluster.peers import PeerAnswer, Peers
 from node.dashboard import pages
 from node.health.check import Check
-from node.health.flap_damping import FlapLimit
+from node.health.flap_damping import Failback, FlapLimit
 from node.health.service import Endpoint, IpAddress, Service
 from node.health.terms import OverrideKind
 from node.health.verdict import Rule
@@ -210,11 +211,40 @@ def test_settings_keep_what_the_form_lacks(api: Api) -> None:
     assert service.flap_limit == FlapLimit(4, 60_000)
 
 
-def test_untouched_field_keeps_its_line_breaks(api: Api) -> None:
-    check = {"tcp": "{}:6379", "send": "PING\r\n"}
+def put_check(api: Api, check: dict[str, str]) -> None:
     api.put(f"/v1{SERVICE}", json={"endpoints": ["192.0.2.10"], "healthcheck": check}).raise_for_status()
-    send(api, SETTINGS, kind="tcp", port="6380", send="PING")
-    assert stored(api).check == Check("tcp", 6380, send="PING\r\n")
+
+
+def field_value(api: Api, name: str) -> str:
+    """Return what a browser would send for a field of the settings, which cannot hold line breaks."""
+    (value,) = re.findall(rf'name="{name}"[^>]* value="([^"]*)"', api.get(SETTINGS).text)
+    return re.sub("[\r\n]", "", html.unescape(value))
+
+
+@pytest.mark.parametrize("key", ["send", "expect"])
+@pytest.mark.parametrize(
+    "value", ["PING\r\n", "\r\nPING\n\n", " PING ", "\tPING\0\x7f", r"PING\r\\", "é PING\xa0"], ids=ascii
+)
+def test_text_of_a_check_survives_an_edit(api: Api, key: str, value: str) -> None:
+    put_check(api, {"tcp": "{}:6379", key: value})
+    send(api, SETTINGS, kind="tcp", port="6380", **{key: field_value(api, key)})
+    assert getattr(stored(api).check, key) == value
+    send(api, SETTINGS, kind="tcp", port="6380", **{key: field_value(api, key).replace("PING", "ECHO")})
+    assert getattr(stored(api).check, key) == value.replace("PING", "ECHO")
+
+
+@pytest.mark.parametrize("pattern", ["ok\n\\d", "ok\\\n1", "ok\\\\?\n1 "], ids=ascii)
+def test_pattern_of_a_check_survives_an_edit(api: Api, pattern: str) -> None:
+    put_check(api, {"url": "http://{}/", "expect_body": pattern})
+    send(api, SETTINGS, kind="http", expect_body=field_value(api, "expect_body"))
+    assert stored(api).check.expect_body == pattern
+    send(api, SETTINGS, kind="http", expect_body=field_value(api, "expect_body").replace("ok", "up"))
+    assert re.search(stored(api).check.expect_body, "up\n1 ")
+
+
+def test_backslash_that_begins_no_escape_is_kept(api: Api) -> None:
+    send(api, SETTINGS, kind="tcp", port="1", send=r"a\d\xff\ud800\r\n")
+    assert stored(api).check.send == "a\\d\\xff\\ud800\r\n"
 
 
 @pytest.mark.parametrize(
@@ -243,11 +273,36 @@ def test_endpoints_and_deletion(api: Api) -> None:
 
 def test_manual_failback(api: Api) -> None:
     send(api, SETTINGS, kind="http", failback="manual")
+    api.cluster.vote("192.0.2.11", True)
     for is_up in (True, False, True):
         api.cluster.vote("192.0.2.10", is_up)
-    assert "Put back into DNS now" in api.get(ENDPOINT).text
-    send(api, ENDPOINT, action="end-hold")
+    for path in (SERVICE, ENDPOINT):
+        assert re.search(
+            "On hold .{0,30}· not in DNS: .{0,100} Put back into DNS now", text(api.get(path).text)
+        )
+    send(api, SERVICE, action="end-hold", endpoint="192.0.2.10")
     assert "192.0.2.10" in api.cluster.state.services[WWW].published
+    assert "Put back into DNS now" not in api.get(SERVICE).text
+
+
+def test_failback_is_a_choice_for_a_new_service(api: Api) -> None:
+    assert '<option value="manual">When I approve it' in api.get("/new-service").text
+    send(api, "/new-service", **FORM, failback="manual")
+    assert stored(api, NEW).failback == Failback("manual")
+
+
+def test_new_service_is_offered_the_default_failback(api: Api) -> None:
+    defaults = replace(api.cluster.state.service_defaults, failback=Failback("after", 120_000))
+    api.cluster.state = replace(api.cluster.state, service_defaults=defaults)
+    assert '<option value="2m" selected>After 2m' in api.get("/new-service").text
+
+
+def test_warning_of_unchecked_endpoints_ends_with_their_verdicts(api: Api) -> None:
+    created = send(api, "/new-service", **FORM).headers["location"].replace("test=1&", "")
+    assert api.get(created).text.count("published unchecked") == 1
+    api.cluster.vote("192.0.2.7", True, fqdn=NEW)
+    api.cluster.vote("192.0.2.8", False, fqdn=NEW)
+    assert "published unchecked" not in api.get(created).text
 
 
 @pytest.mark.parametrize("cause", ["maintenance", "fail_open"])
@@ -364,8 +419,8 @@ def test_a_server_of_several_services_has_one_banner(api: Api) -> None:
         for endpoint in stored(api).endpoints:
             api.cluster.vote(endpoint.key, endpoint.key != "192.0.2.10", fqdn=fqdn)
     shown = text(api.get("/").text)
-    assert shown.count("now point") == 1
-    assert "2 services now point to their other endpoints: new.example.org" in shown
+    assert shown.count(" point to ") == 1
+    assert "2 services point to their other endpoints: new.example.org" in shown
 
 
 def test_replaced_endpoint_has_a_page_without_settings(api: Api) -> None:
@@ -432,7 +487,7 @@ def test_pages_show_a_drain_and_a_force(api: Api) -> None:
     send(api, SERVICE, action="drain", endpoint="192.0.2.10")
     overview = text(api.get(SERVICE).text)
     assert "Drained by local 0s ago Forced down" in overview
-    assert "Clear overrides" in overview
+    assert "Stop forcing" in overview
     details = text(api.get(f"{SERVICE}/endpoints/192.0.2.10").text)
     assert "Forced down by local · promoted the standby" in details
     assert "Undrain Stop forcing down" in details
@@ -444,7 +499,24 @@ def test_page_shows_a_running_and_a_planned_maintenance(api: Api) -> None:
     page = text(api.get(SERVICE).text)
     assert "In maintenance until" in page
     assert "Maintenance planned from 2099-01-01 22:00 UTC" in page
-    assert "Cancel maintenance" not in page  # the button would end the running one
+    assert "Cancel maintenance" in page
+
+
+@pytest.mark.parametrize(("action", "is_running"), [("cancel-maintenance", True), ("maintained", False)])
+def test_button_of_a_maintenance_never_ends_the_other(api: Api, action: str, is_running: bool) -> None:
+    send(api, SERVICE, action="maintenance", from_at="2099-01-01T22:00")
+    send(api, SERVICE, action="maintenance")
+    assert send(api, SERVICE, action=action).status_code == 303
+    assert send(api, SERVICE, action=action).status_code == 409
+    assert [part.active for part in api.cluster.state.services[WWW].maintenance.parts] == [is_running]
+
+
+@pytest.mark.parametrize("format_", [4, 5])
+def test_only_planned_maintenance_is_cancelled(api: Api, format_: int) -> None:
+    api.cluster.state = replace(api.cluster.state, format=format_)
+    send(api, SERVICE, action="maintenance", from_at="2099-01-01T22:00")
+    send(api, SERVICE, action="cancel-maintenance")
+    assert api.cluster.state.services[WWW].maintenance is None
 
 
 def test_search_names_the_end_of_a_drain(api: Api) -> None:
@@ -621,3 +693,23 @@ def test_drain_by_name_warns_of_other_services(api: Api) -> None:
     assert "www.example.org/192.0.2.10; select it by its address" in text(
         api.get(done.headers["location"]).text
     )
+
+
+def test_server_with_a_record_of_its_own_is_safe_by_that_name(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Peers, "ask", returning({name: PeerAnswer({"name": name}) for name in ("ns2", "ns3")}))
+    monkeypatch.setattr(caches, "LATE_S", 600.0)
+    api.cluster.do(TARGET.delete("knot"))
+    api.cluster.do(record("web1.example.org", "A", "192.0.2.10"))
+    by_address = "/search?q=192.0.2.10&switch_off=1"
+    by_name = "/search?q=web1.example.org&switch_off=1"
+    assert "Check as" not in api.get(by_address).text
+    assert "No, keep web1.example.org running" in api.get(by_name).text
+
+    send(api, SERVICE, action="drain", endpoint="192.0.2.10")
+    api.cluster.now_ms += 60_000
+    assert html.escape(by_name) in api.get(by_address).text
+    page = text(api.get(by_name).text)
+    assert "Yes, web1.example.org is safe to switch off" in page
+    assert "web1.example.org keeps its own record" in page

@@ -194,7 +194,7 @@ def test_a_server_behind_50_services_is_named_once(cluster: FakeCluster) -> None
     assert shared.severity == "critical"
     assert single.subject == "www.example.org"
     assert shared.text.partition(" is down ")[2] == (
-        "(timeout). 2 services are down: s00.example.org, s01.example.org. 48 services now point to their other "
+        "(timeout). 2 services are down: s00.example.org, s01.example.org. 48 services point to their other "
         "endpoints: s02.example.org, s03.example.org, s04.example.org and 45 more"
     )
     assert text(Api(cluster).get("/").text).count(shared.text) == 1

@@ -7,87 +7,25 @@ import pytest
 from msgspec.structs import replace
 
 from node.api_types.builders.services import service_row
-from node.api_types.problems import StatusProblem
 from node.cli.status_view import in_dns
 from node.dashboard.badges import health_badge
-from node.dns.explain import explain
 from node.health.check import Check
 from node.health.flap_damping import Failback
 from node.health.service import Endpoint, IpAddress
 from node.health.terms import OverrideKind
 from node.monitoring.service_problems import find_service_problems
 from node.state.endpoints import current_selection
-from node.state.explanation_types import ServiceHealth
-from node.state.model.command import CastVotes, HealthVote, PutService
-from node.state.model.command_types import EndpointKey, SetMaintenance, SetOverrides
+from node.state.model.command import PutService
+from node.state.model.command_types import SetMaintenance
 from node.state.notification import Notification
 from node.state.service_explanation import find_reasons
-from node.state.service_health import assess_service
-from node.state.state import Event, ServiceState, newest_events
 from node.state.texts.events import event_text
 from node.zone.name import from_text
-from node.zone.rrset import A
-from tests.support.state.hosts import NODES, HostCluster, pool, record, unchecked
+from tests.support.state.hosts import pool, record, unchecked
 from tests.support.state.problems import service_and_host_problems
+from tests.support.state.sites import EU, HOST, IPV6, NEW, ONE, SORRY, TWO, WITH_FALLBACK, WWW, Site
 
-WWW = "www.example.org"
-EU = "eu.example.org"
-HOST = "host.example.org"
-ONE = "192.0.2.1"
-TWO = "192.0.2.2"
-NEW = "192.0.2.3"
-IPV6 = "2001:db8::1"
-SORRY = "198.51.100.1"
-WITH_FALLBACK: dict[str, Any] = {"fallback": (IpAddress(SORRY),), "when_down": "fallback"}
 DATABASE: dict[str, Any] = {"when_down": "last_good"}
-
-
-class Site(HostCluster):
-    """A cluster with a service whose two endpoints are up."""
-
-    def __init__(self, name: str = WWW, **fields: Any) -> None:
-        super().__init__()
-        self.name = name
-        self.do(pool(name, ONE, TWO, **fields))
-        for key in (ONE, TWO):
-            self.vote(name, key, up=True)
-
-    def fail(self, *keys: str, **facts: bool) -> None:
-        for key in keys:
-            for node in NODES:
-                self.do(CastVotes(node, (HealthVote(from_text(self.name), key, False, **facts),)))
-
-    def override(self, kind: OverrideKind, *keys: str) -> None:
-        self.do(
-            SetOverrides(tuple(EndpointKey(from_text(self.name), key) for key in keys), kind), allow_empty=True
-        )
-
-    @property
-    def stored(self) -> ServiceState:
-        return self.state.services[from_text(WWW)]
-
-    @property
-    def health(self) -> ServiceHealth:
-        return assess_service(self.stored)
-
-    def problems(self, after_s: int = 0) -> list[StatusProblem]:
-        problems = service_and_host_problems(self.state, self.now_ms + 1000 * after_s)
-        return [problem for problem in problems if problem.subject == WWW and problem.severity != "note"]
-
-    def codes(self, after_s: int = 0) -> list[tuple[str, str]]:
-        return [(problem.code, problem.severity) for problem in self.problems(after_s)]
-
-    def why(self, key: str) -> str:
-        return next(row.why_not_published for row in service_row(self.stored).endpoints if row.address == key)
-
-    def explanation(self) -> str:
-        explanation = explain(self.state, from_text(WWW), A)
-        lines = [*explanation.lines, *(line for row in explanation.endpoints for line in row.lines)]
-        return "\n".join(line.text for line in lines)
-
-    def last_verdict(self) -> Event:
-        events = (event for event in newest_events(self.state) if event.kind == "verdict.changed")
-        return next(event for event in events if event.data["service"] == f"{WWW}.")
 
 
 # --- the states -----------------------------------------------------------------------------------
@@ -193,7 +131,7 @@ def test_primary_that_has_only_ipv6_on_purpose_is_up(standbys: tuple[str, ...]) 
 def test_fallback_behind_drains_is_a_note() -> None:
     site = Site(**WITH_FALLBACK)
     site.override("drain", ONE, TWO)
-    problems = find_service_problems(site.state, service_row(site.stored), site.stored, site.now_ms)
+    problems = find_service_problems(site.state, site.stored, site.now_ms)
     assert ("fallback_answers", "note") in [(problem.code, problem.severity) for problem in problems]
     assert in_dns(service_row(site.stored)) == "0 of 2 (fallback)"
 

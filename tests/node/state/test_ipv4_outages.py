@@ -55,8 +55,7 @@ def stored(cluster: ServiceCluster) -> ServiceState:
 
 
 def problems(cluster: ServiceCluster) -> dict[str, StatusProblem]:
-    row = service_row(stored(cluster))
-    found = find_service_problems(cluster.state, row, stored(cluster), cluster.now_ms + HOUR_MS)
+    found = find_service_problems(cluster.state, stored(cluster), cluster.now_ms + HOUR_MS)
     return {problem.code: problem for problem in found}
 
 

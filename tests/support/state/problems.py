@@ -1,6 +1,5 @@
 """The problems that the status reports for the services of a State."""
 
-from node.api_types.builders.services import service_row
 from node.api_types.problems import StatusProblem
 from node.monitoring.host_problems import find_host_problems
 from node.monitoring.service_problems import find_service_problems, unsettled_services
@@ -11,5 +10,5 @@ def service_and_host_problems(state: State, now_ms: int) -> list[StatusProblem]:
     """Return the problems and notes of all services and their host names."""
     problems = list(find_host_problems(state, now_ms))
     for stored in unsettled_services(state):
-        problems += find_service_problems(state, service_row(stored), stored, now_ms)
+        problems += find_service_problems(state, stored, now_ms)
     return problems

@@ -123,7 +123,7 @@ def test_undo_takes_one_click(cluster: FakeCluster) -> None:
             page.get_by_role("status").get_by_text("TXT record added.").wait_for()
             page.get_by_role("button", name="Undo").click()
             page.get_by_role("status").get_by_text("Change undone.").wait_for()
-            page.get_by_text(": deleted a TXT record at ").wait_for()
+            page.get_by_text(", and so deleted a TXT record at ").wait_for()
             assert "?" not in page.url
 
     run_in_thread(cluster, work)

@@ -246,7 +246,7 @@ FORMS = {
     "test service": FormCase("service: Test now", SERVICE, "Test now", entries=0),
     "undo": FormCase('frame: "Undo"', SERVICE, "Undo", ("Drain 192.0.2.10",)),
     "undo with preview": FormCase(
-        "records_plan: ui.form(",
+        "preview: <form",
         "/activity",
         "Undo this change",
         ("Undo: ",),

@@ -11,6 +11,7 @@ import ipaddress
 import os
 import secrets
 import socket
+import struct
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -230,6 +231,12 @@ FRESH_S = 1.0
 """A result is reused for this time."""
 FLOOD_DATAGRAMS_MIN = 1000
 """A socket's buffer holds about this many queries. If workers read fewer during a test, no buffer was full."""
+OWN_MARK = secrets.token_bytes(8)
+"""The end of each test query, by which the statistics leave it out. Responses and forwarders do not get it."""
+_OPT = 41
+_PAYLOAD_BYTES = 512
+_OWN_OPTION = 65001
+"""The code of the EDNS option with the mark, from the range for local use (RFC 6891 section 9)."""
 _CLOSED_ERRORS = (errno.ECONNREFUSED, errno.EADDRNOTAVAIL, errno.ENETUNREACH, errno.EHOSTUNREACH)
 _ANY = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - it is read here, not listened on
 
@@ -242,7 +249,6 @@ class SelfCheck:
         addresses: Callable[[], Sequence[str]],
         zone: Callable[[], Name | None],
         datagram_count: Callable[[], int] = int,
-        before_query: Callable[[], None] = lambda: None,
     ) -> None:
         """``zone`` returns the zone whose SOA is queried, None if there is none.
 
@@ -257,7 +263,6 @@ class SelfCheck:
 
         ``silent`` leaves them out, because restarting the node would not help.
         """
-        self._before_query = before_query
         self._datagram_count = datagram_count
         self._addresses = addresses
         self._zone = zone
@@ -300,7 +305,6 @@ class SelfCheck:
     async def _ask(self, address: str, zone: Name, closed: set[str]) -> bool:
         """Query once, and again if the datagram may be lost. Add the address to ``closed`` if the kernel refuses it."""
         for _ in range(2):
-            self._before_query()
             try:
                 async with asyncio.timeout(PATIENCE_S / 2):
                     await _query_soa(address, zone)
@@ -315,12 +319,21 @@ class SelfCheck:
         return False
 
 
+def build_test_query(zone: Name) -> bytes:
+    """Return a query for the SOA of a zone that ends with ``OWN_MARK``."""
+    header = secrets.token_bytes(2) + b"\0\0\0\1\0\0\0\0\0\1"
+    # Not ``node.dns.message``: its libraries would be loaded into each process that opens sockets.
+    option = struct.pack("!HH", _OWN_OPTION, len(OWN_MARK)) + OWN_MARK
+    opt = struct.pack("!BHHIH", 0, _OPT, _PAYLOAD_BYTES, 0, len(option)) + option
+    return header + zone + SOA.to_bytes(2, "big") + b"\0\1" + opt
+
+
 async def _query_soa(address: str, zone: Name) -> None:
     """Send one query and wait for its response. Raises ``OSError``."""
     listen = read_address(address)
     host = _ANY.get(listen.host, listen.host)
     loop = asyncio.get_running_loop()
-    query = secrets.token_bytes(2) + b"\0\0\0\1\0\0\0\0\0\0" + zone + SOA.to_bytes(2, "big") + b"\0\1"
+    query = build_test_query(zone)
     family = socket_family(host)
     with socket.socket(family, socket.SOCK_DGRAM) as client:
         client.setblocking(False)

@@ -31,6 +31,11 @@ WORD_PAUSED = 0
 """Workers record nothing while it is set. The benchmark measures their cost that way."""
 WORD_DNSTAP_INTERVAL = 1
 """Every Nth query goes to dnstap; 0 for none."""
+WORD_OWN_MARK = 2
+"""A query that ends with the bytes of this word is the node's test of itself, and is not recorded; 0 for none.
+
+The word is random, and these queries never leave the machine, so no client can hide its queries with it.
+"""
 
 LINE_ANSWERS = 0
 """Index of the word with a line's number of responses."""

@@ -5,8 +5,8 @@ import contextlib
 import json
 import socket
 import subprocess
+import sys
 import time
-from collections import deque
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -17,8 +17,9 @@ from node.dns.client_subnet import classify_client, deciding_address, read_subne
 from node.dns.lookup import zone_for
 from node.dns.query import QUERY, parse
 from node.dns.query_types import QueryClient, Send, View
+from node.dns.sockets import OWN_MARK
 from node.dns.worker.process import describe_exit, read_stderr, start_module
-from node.stats.memory import MAIN_LINE, STOP, WORD_DNSTAP_INTERVAL, CaptureMemory
+from node.stats.memory import MAIN_LINE, STOP, WORD_DNSTAP_INTERVAL, WORD_OWN_MARK, CaptureMemory
 from node.stats.recorder import AnsweredQuery, Recorder
 from node.util.addresses import parse_endpoint, read_plain
 from node.util.faults import Fault, faults
@@ -44,8 +45,6 @@ _QUIET_S = 60.0
 """The collector pauses after this time without a query of a client: its process ends, which frees 8 MB."""
 _PAUSE_S_MAX = 300.0
 """A paused collector runs briefly after this time, to save and expire figures."""
-_PAUSE_ANSWERS_MAX = 2000
-"""A paused collector also runs briefly after this many test queries."""
 _POLL_S = 0.01
 _REPLY_BYTES_MAX = 4096
 _ERRORS = {
@@ -65,15 +64,14 @@ class Capture:
         self._view = view
         self._node = node
         self.memory = CaptureMemory(fd)
+        self.memory.words[WORD_OWN_MARK] = int.from_bytes(OWN_MARK, sys.byteorder)
         self._recorder = Recorder(self.memory, MAIN_LINE)
         self._dropped = self.memory.dnstap_dropped()  # adopted workers have counted before
         self._errors = dict.fromkeys(_ERRORS, "")
         self.process: subprocess.Popen[bytes] | None = None
-        self.test_queries = 0
-        """The number of queries that the node has sent to itself. They alone keep no collector running."""
         self.is_paused = False
         """Whether the file lacks the time since its last flush only because no client has sent a query."""
-        self._client_answers = deque([self.memory.count_answers()], maxlen=3)
+        self._answers = self.memory.count_answers()
         self._needed_until_s = 0.0
         self.apply_settings()
 
@@ -84,7 +82,7 @@ class Capture:
 
     def record(self, packet: bytes, client: QueryClient, view: View, result: Send, response: bytes) -> None:
         """Record a query with its result. ``response`` is the message that is sent after rate limiting."""
-        if result.opcode != QUERY:
+        if result.opcode != QUERY or packet.endswith(OWN_MARK):
             return
         name = result.name
         type_ = result.type or 0
@@ -120,11 +118,10 @@ class Capture:
     def _is_needed(self) -> bool:
         """Return whether a collector has work. Call it once in each ping interval."""
         now_s = time.monotonic()
-        client_answers = self.memory.count_answers() - self.test_queries
-        # A test query lowers this number until it is answered, or for ever if it is lost. So only the last few count.
-        if client_answers > max(self._client_answers):
+        answers = self.memory.count_answers()
+        if answers != self._answers:
             self._needed_until_s = now_s + _QUIET_S
-        self._client_answers.append(client_answers)
+        self._answers = answers
         has_dnstap = self._view().settings.table.dnstap is not None
         return now_s < self._needed_until_s or has_dnstap or any(self._errors.values())
 
@@ -132,9 +129,8 @@ class Capture:
         """Wait until the next collector is due; return the seconds that it must add to the history."""
         self.is_paused = True
         began_s = time.monotonic()
-        answers_max = self.memory.count_answers() + _PAUSE_ANSWERS_MAX
         try:
-            while time.monotonic() - began_s < _PAUSE_S_MAX and self.memory.count_answers() < answers_max:
+            while time.monotonic() - began_s < _PAUSE_S_MAX:
                 await next_period(_PING_INTERVAL_S)
                 if self._is_needed():
                     break

@@ -63,7 +63,7 @@ process that only looks for a change::
 
 **Relaxed**, because no other memory depends on them. Python loads and stores them through a ``memoryview``:
 
-- ``WORD_EXPIRY``, ``WORD_BEHIND``, and ``WORD_PAUSED`` and ``WORD_DNSTAP_INTERVAL`` of ``node/stats/memory.py``
+- ``WORD_EXPIRY``, ``WORD_BEHIND``, and the words in the header of ``node/stats/memory.py``, such as ``WORD_PAUSED``
 - the counters of ``node/dns/worker/stats.py``, the counts by zone, and the numbers of dropped records
 - the accounts of ``node/dns/rate_limit.py``, where one word has both the second and its count
 

@@ -16,7 +16,7 @@ from node.cluster.cluster import Cluster
 from node.config.schema import ChecksTable
 from node.daemon.systemd import SystemdNotifier
 from node.dns.server.dns_server import DnsServer, DnsSettings
-from node.dns.sockets import SelfCheck
+from node.dns.sockets import OWN_MARK, SelfCheck
 from node.dns.time_share import TimeBudget
 from node.dns.worker.udp_workers import is_supported
 from node.monitoring.liveness import LivenessChecks
@@ -84,7 +84,8 @@ def test_self_check_of_dns(monkeypatch: pytest.MonkeyPatch) -> None:
             check = SelfCheck(lambda: (server.address,), lambda: from_text("example.org"))
             server.drop_count = 1
             assert await check.silent() == ()
-            assert server.queries[0][12:] == b"\x07example\x03org\x00\x00\x06\x00\x01"
+            assert server.queries[0][12:].startswith(b"\x07example\x03org\x00\x00\x06\x00\x01")
+            assert server.queries[0].endswith(OWN_MARK)
             count = len(server.queries)
             assert list(await asyncio.gather(check.silent(), check.silent())) == [(), ()]
             assert len(server.queries) == count

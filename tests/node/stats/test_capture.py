@@ -15,12 +15,13 @@ from hypothesis import strategies as st
 
 from node.dns.server.capture import Capture
 from node.dns.server.dns_server import DnsServer, DnsSettings
+from node.dns.sockets import OWN_MARK, build_test_query
 from node.dns.table.shared_memory import create_memory
 from node.dns.worker.native import load_library
 from node.stats import memory
 from node.stats.collector import read_sample, take_counts, take_samples
 from node.stats.dnstap import encode_frames
-from node.stats.memory import RECORD, SAMPLES_PER_S, WORD_DNSTAP_INTERVAL, CaptureMemory, Ring
+from node.stats.memory import RECORD, SAMPLES_PER_S, WORD_DNSTAP_INTERVAL, WORD_OWN_MARK, CaptureMemory, Ring
 from node.stats.recorder import AnsweredQuery, Recorder, Sampler
 from node.stats.samples import NO_ZONE, Sample
 from node.zone.name import Name, from_text
@@ -118,6 +119,23 @@ def test_query_is_recorded(answerer: Answerer, name: str, type_: int, zone: str,
 def test_samples_have_networks_only(answerer: Answerer, address: str, network: str) -> None:
     answerer.ask(WWW, ipaddress.ip_address(address).packed)
     assert [sample.network for sample in answerer.samples()] == [network]
+
+
+@pytest.mark.parametrize("zone", ["example", "."])
+def test_own_test_query_is_not_recorded(answerer: Answerer, zone: str) -> None:
+    answerer.memory.words[WORD_DNSTAP_INTERVAL] = 1
+    response = answerer.ask(build_test_query(from_text(zone)))
+    assert OWN_MARK not in response
+    assert take_counts(answerer.memory) == {}
+    assert answerer.samples() == []
+    assert answerer.memory.lines[0].dnstap.peek(65_536)[0] == []
+
+
+@pytest.mark.parametrize("mark", [bytes(8), b"12345678"])
+def test_query_with_another_mark_is_recorded(answerer: Answerer, mark: bytes) -> None:
+    answerer.memory.words[WORD_OWN_MARK] = 0  # as before the main process has set it
+    answerer.ask(build_test_query(from_text("example")).replace(OWN_MARK, mark))
+    assert take_counts(answerer.memory) == {("example", "NOERROR"): 1}
 
 
 def test_transfer_is_counted() -> None:

@@ -90,13 +90,12 @@ def test_query_ends_the_pause_and_a_stop_saves(tmp_path: Path, monkeypatch: pyte
     asyncio.run(scenario())
 
 
-def test_own_queries_are_saved_after_the_longest_pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_collector_runs_after_the_longest_pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario() -> None:
         async with paused_capture(tmp_path, monkeypatch) as capture:
-            capture.test_queries += 1
-            capture.memory.lines[0].count(0, 0)
+            ended = capture.process
             monkeypatch.setattr(capture_module, "_PAUSE_S_MAX", 0)
-            await until(lambda: count_saved(tmp_path) == 1)
+            await until(lambda: capture.process is not ended)
 
     asyncio.run(scenario())
 

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from node.api.server import ApiServer
 from node.health.check import Check
+from node.health.flap_damping import Failback
 from node.monitoring.context import Token
 from node.probe.result import ProbeResult
 from node.state.model.command import PutService
@@ -247,3 +248,50 @@ def test_drain_a_flapping_server_everywhere_in_three_taps(cluster: FakeCluster) 
     kinds = [dict(stored.overrides)[FAILED].kind for stored in cluster.state.services.values()]
     assert kinds == ["drain"] * 3
     assert errors == []
+
+
+def test_approval_of_a_failback_appears_on_an_open_page(cluster: FakeCluster) -> None:
+    cluster.do(PutService(replace(cluster.state.services[WWW].service, failback=Failback("manual"))))
+    for is_up in (True, False):
+        cluster.vote("192.0.2.10", is_up)
+
+    def work(server: ApiServer) -> None:
+        with page_of(server, [], viewport=PHONE) as page:
+            page.goto(SERVICE)
+            cluster.vote(FAILED, True)
+            cluster.vote("192.0.2.10", True)
+            approve = page.get_by_role("button", name="Put back into DNS now").first
+            approve.wait_for()
+            assert page_defects(page) == []
+            approve.click()
+            page.get_by_text("is no longer on hold").wait_for()
+
+    run_in_thread(cluster, work)
+
+
+def test_results_of_a_test_go_away_when_a_server_that_passed_fails(cluster: FakeCluster) -> None:
+    def work(server: ApiServer) -> None:
+        with page_of(server, [], viewport=DESKTOP) as page:
+            page.goto(SERVICE)
+            page.get_by_role("button", name="Test now").click()
+            results = page.get_by_role("heading", name="Test results")
+            results.wait_for()
+            cluster.do(SetOverrides((EndpointKey(WWW, FAILED),), "drain"))
+            page.get_by_text("2 up, 1 drained").wait_for()
+            assert results.is_visible()
+            cluster.vote("192.0.2.10", False)
+            results.wait_for(state="hidden")
+
+    run_in_thread(cluster, work, prober__run_trial=returning({"192.0.2.10": ProbeResult(True, 3, "HTTP 200")}))
+
+
+def test_drain_has_a_large_target_away_from_details_on_a_phone(cluster: FakeCluster) -> None:
+    def work(server: ApiServer) -> None:
+        with page_of(server, [], viewport=PHONE) as page:
+            page.goto(SERVICE)
+            drain = page.get_by_role("button", name=f"Drain {FAILED}").bounding_box()
+            details = page.get_by_role("link", name=f"Details of {FAILED}").bounding_box()
+            assert min(drain["width"], drain["height"]) >= 44
+            assert details["x"] - (drain["x"] + drain["width"]) >= 24
+
+    run_in_thread(cluster, work)

@@ -73,8 +73,7 @@ def _start(draft: Draft, command: StageImport) -> StagedImport | Refused:
     if command.part:
         hint = "import the zone again"
         return draft.refused("precondition", f"the import {command.id} is not in progress", hint)
-    imports = draft.state.imports.items()
-    rivals = sorted((other.index, id_) for id_, other in imports if other.zone.name == command.zone)
+    rivals = sorted((other.index, id_) for id_, other in draft.import_tally.of_zone(command.zone).items())
     if len(rivals) >= ZONE_IMPORTS_MAX:
         draft.put_import(rivals[0][1], None)
     charge(len(draft.state.imports) // 6)
@@ -101,22 +100,28 @@ def _find_shortage(draft: Draft) -> str:
     Clients that may not write everything have the share of a ``Capacity``, and cannot use its reserve. The log does not
     say who has started an import, so those of a client's zones count as its own.
     """
-    copies = [staged.zone for staged in draft.state.imports.values()]
-    writable_zones = frozenset(draft.entry.writable_zones or ())
-    limits = [(copies, IMPORTS_MAX, ALL_RRSETS_MAX, "the limit")]
+    tally = draft.import_tally
+    totals = (len(draft.state.imports), tally.rrset_count)
+    limits = [(totals, IMPORTS_MAX, ALL_RRSETS_MAX, "the limit")]
     if draft.entry.has_small_budget:
-        own_copies = [zone for zone in copies if zone.name in writable_zones]
+        writable_zones = frozenset(draft.entry.writable_zones or ())
+        own = [staged.zone.rrset_count for zone in writable_zones for staged in tally.of_zone(zone).values()]
         limits += [
-            (own_copies, client_share(IMPORTS_MAX), client_share(ALL_RRSETS_MAX), "the limit for your zones"),
             (
-                copies,
+                (len(own), sum(own)),
+                client_share(IMPORTS_MAX),
+                client_share(ALL_RRSETS_MAX),
+                "the limit for your zones",
+            ),
+            (
+                totals,
                 unreserved(IMPORTS_MAX),
                 unreserved(ALL_RRSETS_MAX),
                 "the limit except for administrators",
             ),
         ]
-    for counted, imports_max, rrsets_max, whose in limits:
-        if len(counted) >= imports_max or sum(zone.rrset_count for zone in counted) >= rrsets_max:
+    for (imports, rrsets), imports_max, rrsets_max, whose in limits:
+        if imports >= imports_max or rrsets >= rrsets_max:
             return f"imports of {imports_max} zones or {rrsets_max} RRsets are under way, which is {whose}"
     return ""
 

@@ -40,6 +40,10 @@ LIMITS = {
         ),
         "state.model.command_base:LIST_ITEMS_MAX": "Items of a list in these settings",
         "state.draft:CHANGED_NAMES_MAX": "Names in signed zones that one change can modify",
+        "state.apply.zone_import:IMPORTS_MAX": (
+            "Zones whose records one command with [selectors](selectors.md#limits) can change"
+        ),
+        "api.v1.selected_writes:OBJECTS_MAX": "Other objects that one command with selectors can change",
         "state.changes.plan:DIFFERENCES_MAX": "Differences that one `qdns apply` can apply",
         "state.changes.plan:PATTERNS_MAX": "Patterns of [`ignore`](api.md#ignored-records) in one file",
         "state.changes.plan:PATTERNS_PER_DOMAIN_MAX": "Patterns of `ignore` in one zone that have the same fixed part",

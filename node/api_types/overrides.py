@@ -9,6 +9,9 @@ from node.api_types.services import MaintenanceRow, OverrideRow
 from node.api_types.writes import Written
 from node.health.endpoint_texts import label_with_address
 
+MAINTENANCE_S = 3_600
+"""The duration of a maintenance for which no end is given."""
+
 
 class ChangedEndpoint(Struct):
     """An endpoint after a change of its override."""

@@ -16,6 +16,17 @@ class Written(Struct):
     changed: Annotated[bool, doc("whether the write changed anything")]
 
 
+Selected = Annotated[list[str], doc("the zones, services or endpoints that a write with selectors is for")]
+Skipped = Annotated[dict[str, str], doc("the matches of its patterns that it leaves out, each with the reason")]
+
+
+class SelectionWritten(Written):
+    """Result of one change of many zones, services or endpoints."""
+
+    selected: Selected
+    skipped: Skipped
+
+
 class MissingAddresses(msgspec.Struct, frozen=True):
     """A host name of a service or ALIAS that lacks addresses."""
 

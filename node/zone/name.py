@@ -150,6 +150,15 @@ def format_name(name: Name) -> str:
     return to_text(name).removesuffix(".") or "."
 
 
+def is_full_name(text: str, origin: Name) -> bool:
+    """Return whether a name or pattern that may be relative to a zone is not.
+
+    In example.org, www.exmaple.org is a mistake, and not short for www.exmaple.org.example.org.
+    """
+    _, dot, last_label = fold_name(text).rpartition(".")
+    return text.endswith(".") or (bool(dot) and last_label == format_name(origin).rpartition(".")[2])
+
+
 def relative_text(name: Name, origin: Name) -> str:
     """Write a name relative to ``origin``, as in a zone file: ``@``, a relative name, or an absolute one."""
     if name == origin:

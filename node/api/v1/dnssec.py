@@ -41,8 +41,8 @@ _DNSSEC = "/v1/zones/{zone}/dnssec"
 _FORCE = Parameter("force", FLAG, "true: remove the signatures at once, although the parent zone has a DS")
 
 
-class SignBody(Body):
-    """How to sign a zone. Without ``keys`` the node makes a new key."""
+class NewKeyBody(Body):
+    """How to sign a zone with a new key."""
 
     nsec3: Annotated[
         bool, Meta(description="use NSEC3; a zone that was signed elsewhere with NSEC3 keeps it in any case")
@@ -50,6 +50,11 @@ class SignBody(Body):
     algorithm: Annotated[str, Meta(pattern="^(p256|ed25519)$", description="the algorithm of a new key")] = (
         "p256"
     )
+
+
+class SignBody(NewKeyBody):
+    """How to sign a zone. Without ``keys`` the node makes a new key."""
+
     keys: Annotated[
         tuple[KeyFile, ...],
         Meta(max_length=KEY_FILES_MAX, description="keys to import: the KSK, and the ZSK if there is one"),

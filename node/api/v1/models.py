@@ -6,6 +6,7 @@ from typing import Annotated, Any, Literal
 from msgspec import Meta, field
 
 from node.api.http.request_body import Body
+from node.api.v1.selectors import ZoneSelectors
 from node.state.apply.leases import LEASE_S_MAX
 from node.util.addresses import CHARACTERS_MAX as API_URL_CHARACTERS_MAX
 from node.util.addresses import parse_api_url
@@ -13,10 +14,10 @@ from node.util.text import PATTERN_CHARACTERS_MAX
 from node.util.validation import Parse
 from node.zone.rrset import COMMENT_CHARACTERS_MAX, RDATAS_MAX, TTL_MAX
 
-_Comment = Annotated[str, Meta(max_length=COMMENT_CHARACTERS_MAX)]
+Comment = Annotated[str, Meta(max_length=COMMENT_CHARACTERS_MAX)]
 KEY_CHARACTERS_MAX = 10_000
 OPERATIONS_MAX = 1_000
-_LeaseSeconds = Annotated[int, Meta(ge=1, le=LEASE_S_MAX)]
+LeaseSeconds = Annotated[int, Meta(ge=1, le=LEASE_S_MAX)]
 
 
 class LogBody(Body):
@@ -28,22 +29,32 @@ class LogBody(Body):
 class RecordsBody(Body):
     """A change of the records with this zone, name, type and data."""
 
-    zone: str = ""
-    name: Annotated[str, Meta(max_length=PATTERN_CHARACTERS_MAX, description="pattern with * and ?")] = ""
+    zone: Annotated[str, Meta(max_length=PATTERN_CHARACTERS_MAX, description="one more item of zones")] = ""
+    zones: ZoneSelectors = field(default_factory=list)
+    name: Annotated[
+        str,
+        Meta(
+            max_length=PATTERN_CHARACTERS_MAX,
+            description="pattern with * and ?; with zones, it may be relative to each, as www or @",
+        ),
+    ] = ""
     type: str = ""
     data: Annotated[str, Meta(description="only RRsets with this record", examples=["192.0.2.80"])] = ""
     new_data: Annotated[str, Meta(description="replaces the record", examples=["192.0.2.81"])] = ""
+    word: Annotated[bool, Meta(description="data and new_data are words inside TXT records")] = False
     new_ttl: Annotated[int, Meta(ge=0, le=TTL_MAX)] | None = None
     plan: Annotated[str, Meta(description="refuse if the changes are not those of this plan")] = ""
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Refuse a change of everything, or of nothing."""
-        if not (self.zone or self.name or self.type or self.data):
+        if not (self.zone or self.zones or self.name or self.type or self.data):
             yield "data", "select records by zone, name, type or data"
         elif self.new_data and not self.data:
             yield "data", "enter the record to replace"
         elif not self.new_data and self.new_ttl is None:
             yield "new_data", "enter new data or a new TTL"
+        elif self.word and (self.data.split() != [self.data] or not self.new_data.strip()):
+            yield "data", "enter one word, without spaces or quotes, and what replaces it"
 
 
 class UndoBody(Body):
@@ -52,8 +63,8 @@ class UndoBody(Body):
     plan: Annotated[str, Meta(description="refuse if the changes are not those of this plan")] = ""
 
 
-class ZoneBody(Body):
-    """A zone's settings; names may leave out the final dot."""
+class ZoneSettingsBody(Body):
+    """The settings that a zone keeps."""
 
     nameservers: Annotated[
         list[str],
@@ -70,14 +81,19 @@ class ZoneBody(Body):
     refresh_s: int | None = None
     retry_s: int | None = None
     expire_s: int | None = None
-    template: Annotated[
-        str,
-        Meta(description="zone whose records and settings a new zone gets, except for those that are given"),
-    ] = ""
     serial_policy: Annotated[
         Literal["increment", "unixtime", "date", "keep"] | None,
         Meta(description="how serials are chosen; omitted: unchanged"),
     ] = None
+
+
+class ZoneBody(ZoneSettingsBody):
+    """A zone's settings; names may leave out the final dot."""
+
+    template: Annotated[
+        str,
+        Meta(description="zone whose records and settings a new zone gets, except for those that are given"),
+    ] = ""
     sign: Annotated[bool, Meta(description="sign a new zone with a new key")] = False
 
 
@@ -146,10 +162,10 @@ class RRsetBody(Body):
         list[str], Meta(min_length=1, max_length=RDATAS_MAX, examples=[["192.0.2.1", "192.0.2.2"]])
     ]
     ttl: Annotated[int | None, Meta(description="seconds; omitted: the zone's default")] = None
-    comment: Annotated[_Comment | None, Meta(description="of each record; omitted: they keep theirs")] = None
+    comment: Annotated[Comment | None, Meta(description="of each record; omitted: they keep theirs")] = None
     disabled: bool = False
     lease_s: Annotated[
-        _LeaseSeconds | None, Meta(description="removed after this many seconds unless renewed")
+        LeaseSeconds | None, Meta(description="removed after this many seconds unless renewed")
     ] = None
 
 
@@ -159,10 +175,10 @@ class RRsetPatch(Body):
     add: Annotated[list[str], Meta(max_length=RDATAS_MAX)] = field(default_factory=list)
     remove: Annotated[list[str], Meta(max_length=RDATAS_MAX)] = field(default_factory=list)
     ttl: int | None = None
-    comment: Annotated[_Comment | None, Meta(description="of the added records; omitted: unchanged")] = None
+    comment: Annotated[Comment | None, Meta(description="of the added records; omitted: unchanged")] = None
     disabled: Annotated[bool, Meta(description="the added records are not served, also if they exist")] = False
     lease_s: Annotated[
-        _LeaseSeconds | None,
+        LeaseSeconds | None,
         Meta(description="each added record is removed after this many seconds unless added again"),
     ] = None
 

@@ -3,21 +3,24 @@
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Reply, Request, json_response
-from node.api.http.names import named_zone, read_pattern, read_rdatas, read_type
+from node.api.http.http_types import Identity, Reply, Request, json_response
+from node.api.http.names import read_pattern, read_rdatas, read_type
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.request_body import read_model
 from node.api.http.routes import Route
 from node.api.v1.bulk import propose_plan, try_plan
 from node.api.v1.models import RecordsBody
+from node.api.v1.selectors import SPLIT_HINT, select_zones
 from node.api_types.plans import AppliedPlan, TriedPlan
 from node.health.service import canonical_address
+from node.state.apply.zone_import import IMPORTS_MAX
 from node.state.changes.plan import Plan, TooManyDifferences
-from node.state.changes.record_changes import RecordSelection, plan_change
+from node.state.changes.record_changes import DataChange, RecordSelection, plan_change
+from node.state.model.token_scopes import Need, allows
 from node.state.state import State
 from node.util.cancellation import raise_if_cancelled
-from node.zone.name import ROOT
-from node.zone.rrset import AAAA, TEXT_TYPES, A
+from node.zone.name import Name
+from node.zone.rrset import AAAA, TEXT_TYPES, A, RRset
 
 
 @Route(
@@ -32,7 +35,7 @@ from node.zone.rrset import AAAA, TEXT_TYPES, A
 def post_records_plan(context: ApiContext, request: Request) -> Response:
     """Show what a change of many records would do."""
     state = context.state()
-    plan = plan_records(state, read_model(RecordsBody, request))
+    plan = plan_records(state, read_model(RecordsBody, request), request.identity)
     return json_response(try_plan(plan, state, request, context), state.index)
 
 
@@ -48,26 +51,47 @@ def post_records_apply(context: ApiContext, request: Request) -> Reply:
     """Change up to 10,000 RRsets at once."""
     body = read_model(RecordsBody, request)
     state = context.state()
-    return propose_plan(plan_records(state, body), body.plan, state, request.identity)
+    return propose_plan(plan_records(state, body, request.identity), body.plan, state, request.identity)
 
 
-def plan_records(state: State, body: RecordsBody) -> Plan:
-    """Plan the change. Raises ``Problem``."""
-    try:
-        zone = named_zone(state, body.zone).name if body.zone else None
-        type_ = read_type(body.type) if body.type else _type_of(body.data)
-        # Without an origin, names need their final dot. Texts would need quotes, unlike those of ``record set``.
-        origin = ROOT if type_ in TEXT_TYPES else zone
+def plan_records(state: State, body: RecordsBody, identity: Identity | None = None) -> Plan:
+    """Plan the change. Raises ``Problem``.
+
+    In a zone that only a pattern selects, records that ``identity`` may not change are listed, and stay.
+    """
+    selectors = [*body.zones, body.zone] if body.zone else body.zones
+    zones = select_zones(state, selectors)
+    type_ = read_type(body.type) if body.type else _type_of(body.data)
+    if body.word and type_ not in TEXT_TYPES:
+        raise invalid_body([("/word", "only TXT records have words")])
+
+    def data_in(apex: Name) -> DataChange:
+        if body.word:
+            return DataChange(body.data.encode(), body.new_data.encode(), is_word=True)
         old, new = (
-            read_rdatas(type_, [text], origin, f"/{key}")[0] if type_ and text else None
+            read_rdatas(type_, [text], apex, f"/{key}")[0] if type_ and text else None
             for key, text in (("data", body.data), ("new_data", body.new_data))
         )
-        pattern = read_pattern(body.name)
-        # With empty variables, "$HOST.$ZONE" is a dot. It must not become the empty pattern, which matches all names.
-        selection = RecordSelection(zone, pattern.removesuffix(".") or pattern, type_, old)
-        return plan_change(state, selection, new, body.new_ttl, raise_if_cancelled)
+        return DataChange(old, new)
+
+    def why_skipped(apex: Name, rrset: RRset) -> str | None:
+        need = Need("records:write", apex, rrset.name, rrset.type)
+        if identity is None or zones.get(apex, True) or allows(identity.scopes, need):
+            return None
+        return f"you lack the scope {need}"
+
+    selection = RecordSelection(zones or None, read_pattern(body.name), type_)
+    try:
+        plan = plan_change(state, selection, data_in, body.new_ttl, raise_if_cancelled, why_skipped)
     except TooManyDifferences as error:
         raise Problem("too_large", str(error), "select fewer records: add a zone or a name") from None
+    if len(plan.steps) > IMPORTS_MAX:  # each zone of a large change is staged like an import
+        raise Problem(
+            "too_large",
+            f"at most {IMPORTS_MAX:,} zones can change at once, not {len(plan.steps):,}",
+            SPLIT_HINT,
+        )
+    return plan
 
 
 def _type_of(data: str) -> int | None:

@@ -15,6 +15,7 @@ from node.cli.machine.atomic_files import PRIVATE, NewFile, write_new_output
 from node.cli.main import Group
 from node.cli.options import client_options, complete_signed_zones, complete_zones
 from node.cli.output import Column, Json, Printer, field_column, report, write_stderr
+from node.cli.selections import confirm_selection, names_one
 from node.cli.session import Session
 from node.cli.times import until, utc_minute
 from node.cli.writes import write_options, yes_option
@@ -70,16 +71,27 @@ def dnssec() -> None:
     """Sign zones and manage their keys."""
 
 
-@dnssec.command("sign", example="qdns dnssec sign example.org")
-@click.argument("zone", shell_complete=complete_zones)
+@dnssec.command("sign", example="qdns dnssec sign example.org\nqdns dnssec sign '*.example'")
+@click.argument("zones", metavar="ZONE...", nargs=-1, required=True, shell_complete=complete_zones)
 @click.option("--nsec3", is_flag=True, help="Use NSEC3, which makes the zone harder to enumerate.")
 @click.option("--algorithm", type=click.Choice(["p256", "ed25519"]), help="Algorithm of the key (p256).")
 @write_options
-def sign_zone(session: Session, zone: str, nsec3: bool, algorithm: str | None) -> None:
-    """Sign a zone with a new key."""
+def sign_zone(session: Session, zones: tuple[str, ...], nsec3: bool, algorithm: str | None) -> None:
+    """Sign zones, each with a new key.
+
+    With a pattern or several zones, the command lists them, asks, and signs all of them or none. A pattern skips
+    the zones that are signed already.
+    """
     body: Json = {"nsec3": nsec3}
     if algorithm:
         body["algorithm"] = algorithm
+    if not names_one(session, "zones", zones):
+        body["zones"] = list(zones)
+        confirm_selection(session, "POST", "/v1/dnssec", body, noun="zone", verb="set up for signing")
+        session.undo_command = "qdns dnssec unsign ZONE   for each of them"
+        session.remark("next: qdns dnssec status   shows which zones are ready for their DS record")
+        return
+    zone = zones[0]
     with show_progress(f"Signing {zone}"):
         reply = session.client.write("PUT", _path(zone), body)
     session.undo_command = f"qdns dnssec unsign {quote_word(zone)}"

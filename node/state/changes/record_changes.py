@@ -1,6 +1,6 @@
 """Plan one change of many records in all zones."""
 
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Collection, Container, Iterator, Sequence
 from functools import cached_property
 from ipaddress import ip_address
 from itertools import islice
@@ -16,8 +16,9 @@ from node.util.shell import quote_word
 from node.util.text import Glob
 from node.zone.dnssec.signer import SIGNING_TYPES
 from node.zone.mail_records import SpfMechanism, read_spf_mechanisms
-from node.zone.name import Name, format_name, sort_key
+from node.zone.name import ROOT, Name, format_name, is_full_name, relative_text, sort_key
 from node.zone.rrset import AAAA, DS, NS, SOA, TXT, A, RRset, lowercase_names, rdata_to_text, with_rdatas
+from node.zone.text_words import replace_word
 from node.zone.zone import Zone, sort_names
 
 SPF_RECORDS_LISTED_MAX = 30
@@ -43,13 +44,43 @@ def key_of(pair: Pair) -> tuple[Name, int]:
 
 
 class RecordSelection(msgspec.Struct, frozen=True):
-    """Records to change; None and an empty pattern select all."""
+    """RRsets to change; None and an empty pattern select all."""
 
-    zone: Name | None = None
+    zones: Collection[Name] | None = None
     names: str = ""
-    """Pattern without the final dot."""
+    """Pattern of full names. With ``zones``, it may also be relative to each."""
     type: int | None = None
-    rdata: bytes | None = None
+
+    def matcher(self) -> Callable[[Name, Name], bool]:
+        """Return a test of whether a name in a zone matches ``names``."""
+        # With empty variables, "$HOST.$ZONE" is a dot. It must not become the empty pattern, which matches all names.
+        pattern = Glob(self.names.removesuffix(".") or self.names)
+
+        def is_named(name: Name, apex: Name) -> bool:
+            if not self.names or pattern.matches(format_name(name)):
+                return True
+            may_be_relative = self.zones is not None and pattern.matches(relative_text(name, apex))
+            return may_be_relative and not is_full_name(self.names, apex)
+
+        return is_named
+
+
+class DataChange(msgspec.Struct, frozen=True):
+    """The record that an RRset must have, and the one that replaces it; None selects all, and keeps them."""
+
+    old: bytes | None = None
+    new: bytes | None = None
+    is_word: bool = False
+    """Whether the two are words inside TXT records."""
+
+    def apply(self, type_: int, rdata: bytes) -> bytes | None:
+        """Return what becomes of a record; None if it is not selected."""
+        if self.old is None:
+            return rdata
+        if self.is_word:
+            return replace_word(rdata, self.old, self.new or self.old)
+        is_equal = rdata == self.old or lowercase_names(type_, rdata) == lowercase_names(type_, self.old)
+        return (self.new or rdata) if is_equal else None
 
 
 class RecordPlanBuilder(PlanBuilder):
@@ -86,70 +117,77 @@ class RecordPlanBuilder(PlanBuilder):
 
 
 def plan_change(
-    state: State, selected: RecordSelection, rdata: bytes | None, ttl: int | None, pause: Callable[[], None]
+    state: State,
+    selected: RecordSelection,
+    data_in: Callable[[Name], DataChange],
+    ttl: int | None,
+    pause: Callable[[], None],
+    why_skipped: Callable[[Name, RRset], str | None] = lambda _zone, _rrset: None,
 ) -> Plan:
-    """Plan to replace the selected records with ``rdata`` and to set the TTL of their RRsets; None keeps them.
+    """Plan to change the data of the selected records and to set the TTL of their RRsets; None keeps it.
 
-    Raises ``TooManyDifferences``.
+    ``data_in`` returns the change for a zone, as names in the data may be relative. ``why_skipped`` returns the
+    reason for which an RRset of a zone is only listed. Raises ``TooManyDifferences``.
     """
     builder = RecordPlanBuilder(state, pause)
-    pattern = Glob(selected.names)
-
-    def is_named(name: Name) -> bool:
-        return not selected.names or pattern.matches(format_name(name))
-
-    _keep_services(builder, selected, is_named)
-    apexes = list(sort_names(state.zones)) if selected.zone is None else [selected.zone]
+    is_named = selected.matcher()
+    addresses = data_in(ROOT)
+    _keep_services(builder, selected, addresses.old, is_named)
+    apexes = list(sort_names(state.zones if selected.zones is None else selected.zones))
     for apex in apexes:
         zone = state.zones[apex]
+        data = data_in(apex)
         pairs: list[tuple[RRset, RRset]] = []
         for name, node in zone.nodes.items():
             pause()
             for rrset in node.plain:
-                if _is_selected(rrset, selected) and is_named(name):
-                    after = _changed(rrset, selected.rdata, rdata, ttl)
-                    if after != rrset:
-                        pairs.append((rrset, after))
+                after = _changed(rrset, data, ttl) if _has_type(rrset, selected.type) else rrset
+                if after != rrset and is_named(name, apex):
+                    pairs.append((rrset, after))
         pairs.sort(key=lambda pair: (sort_key(pair[0].name), pair[0].type))
         own = {rrset.name for rrset, _ in pairs if is_kept(state, apex, rrset)}
-        builder.change_records(apex, builder.select_editable(zone, pairs, own))
+        permitted = []
+        for pair in builder.select_editable(zone, pairs, own):
+            if why := why_skipped(apex, any_version(pair)):
+                builder.keep("record", record_name(*key_of(pair)), why)
+            else:
+                permitted.append(pair)
+        builder.change_records(apex, permitted)
     plan = builder.finish()
-    if selected.type in (A, AAAA) and selected.rdata and rdata:
+    if selected.type in (A, AAAA) and addresses.old and addresses.new:
         # These come first, because a long preview is cut off. They are not in the digest, so that the user can edit
         # them and then still confirm the plan.
-        spf_records = _list_spf_records(builder, apexes, selected.rdata, rdata)
+        spf_records = _list_spf_records(builder, apexes, addresses.old, addresses.new)
         return msgspec.structs.replace(plan, differences=(*spf_records, *plan.differences))
     return plan
 
 
-def _is_selected(rrset: RRset, selected: RecordSelection) -> bool:
-    if rrset.type == SOA or rrset.type in SIGNING_TYPES or selected.type not in (None, rrset.type):
-        return False
-    return selected.rdata is None or any(_is_equal(rrset.type, rdata, selected.rdata) for rdata in rrset.rdatas)
+def _has_type(rrset: RRset, type_: int | None) -> bool:
+    return type_ in (None, rrset.type) and rrset.type != SOA and rrset.type not in SIGNING_TYPES
 
 
-def _is_equal(type_: int, rdata: bytes, other: bytes) -> bool:
-    return rdata == other or lowercase_names(type_, rdata) == lowercase_names(type_, other)
-
-
-def _changed(rrset: RRset, old: bytes | None, new: bytes | None, ttl: int | None) -> RRset:
-    rdatas = rrset.rdatas
-    if old is not None and new is not None:
-        rdatas = tuple(new if _is_equal(rrset.type, rdata, old) else rdata for rdata in rdatas)
+def _changed(rrset: RRset, data: DataChange, ttl: int | None) -> RRset:
+    """Return the RRset after the change; as it is if none of its records is selected."""
+    results = [data.apply(rrset.type, rdata) for rdata in rrset.rdatas]
+    if results.count(None) == len(results):
+        return rrset
+    rdatas = tuple(result or rdata for result, rdata in zip(results, rrset.rdatas, strict=True))
     return with_rdatas(rrset, rdatas, rrset.ttl if ttl is None else ttl)
 
 
-def _keep_services(builder: PlanBuilder, selected: RecordSelection, is_named: Callable[[Name], bool]) -> None:
+def _keep_services(
+    builder: PlanBuilder, selected: RecordSelection, rdata: bytes | None, is_named: Callable[[Name, Name], bool]
+) -> None:
     """List the matching services as unchanged, because they manage their own records."""
     if selected.type not in (None, A, AAAA):
         return
-    rdata = selected.rdata
     type_ = selected.type or A
     address = None if rdata is None else rdata_to_text(type_, rdata)
     for fqdn in sorted(builder.state.services, key=sort_key):
         service = builder.state.services[fqdn].service
         has_address = address is None or any(endpoint.key == address for endpoint in service.endpoints)
-        if has_address and selected.zone in (None, service.zone) and is_named(fqdn):
+        is_in_zones = selected.zones is None or service.zone in selected.zones
+        if has_address and is_in_zones and is_named(fqdn, service.zone):
             builder.keep(
                 "service",
                 format_name(fqdn),

@@ -11,7 +11,7 @@ from node.config.reader import loads
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.apply.signing import signing_work
 from node.state.changes.plan import DesiredState, encode
-from node.state.changes.record_changes import RecordSelection, plan_change
+from node.state.changes.record_changes import DataChange, RecordSelection, plan_change
 from node.state.draft import DELEGATED
 from node.state.model.command import ChangeZone, DeleteZone
 from node.state.model.command_types import PutRRset
@@ -125,8 +125,9 @@ def test_the_export_has_a_delegation_once_it_is_edited(api: Api) -> None:
 
 def test_a_bulk_change_can_repair_an_edited_delegation(api: Api) -> None:
     write(api, "PUT", DELEGATION, rdatas=[OTHER])
-    selected = RecordSelection(ZONE, type=NS, rdata=from_text(OTHER))
-    plan = plan_change(api.cluster.state, selected, from_text(RIGHT), None, lambda: None)
+    selected = RecordSelection([ZONE], type=NS)
+    data = DataChange(from_text(OTHER), from_text(RIGHT))
+    plan = plan_change(api.cluster.state, selected, lambda _zone: data, None, lambda: None)
     assert [(row.change, row.name) for row in plan.differences] == [("changed", "lab.example.org NS")]
 
 
@@ -209,6 +210,7 @@ def test_a_zone_file_must_have_a_delegation_with_another_comment(api: Api) -> No
 def test_the_ns_records_of_the_apex_are_the_operator_s_whatever_their_comment(api: Api) -> None:
     """An operator may have copied them from the parent zone, together with the comment."""
     put_rrsets(api, replace(rrset("@", "NS", OTHER), comments=DELEGATED))
-    selected = RecordSelection(ZONE, type=NS, rdata=from_text(OTHER))
-    plan = plan_change(api.cluster.state, selected, from_text(RIGHT), None, lambda: None)
+    selected = RecordSelection([ZONE], type=NS)
+    data = DataChange(from_text(OTHER), from_text(RIGHT))
+    plan = plan_change(api.cluster.state, selected, lambda _zone: data, None, lambda: None)
     assert [(row.change, row.name) for row in plan.differences] == [("changed", "example.org NS")]

@@ -98,11 +98,6 @@ def test_text_needs_no_quotes(api: Api, type_: str) -> None:
     assert api.get(path).json()["rdatas"] == ['"v=spf1 mx -all"']
 
 
-def test_name_needs_its_final_dot_without_a_zone(api: Api) -> None:
-    assert post(api, "plan", type="CNAME", data="old", new_data="new.example.").status_code == 422
-    assert post(api, "plan", type="CNAME", data="old.", new_data="new.example.").status_code == 200
-
-
 def test_records_that_stay(api: Api) -> None:
     """Services, leases and zones that are signed elsewhere are named, with the reason."""
     leased = rrset("leased.example.org", "A", "192.0.2.10")

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from node.api.record_index import RecordIndexes
 from node.api.v1 import search
-from node.api.v1.overrides import matches_endpoint
+from node.api.v1.selectors import matches_endpoint
 from node.config.schema import ServicePattern
 from node.health.service import Endpoint, parse_endpoint
 from node.state.model.command import ChangeZone, PutService, PutZone

@@ -1,0 +1,208 @@
+"""One change of many services: their endpoints, a failover, or a maintenance."""
+
+from collections.abc import Iterator
+from typing import Annotated, Any, Literal
+
+import msgspec
+from msgspec import Meta, field
+
+from node.api.context import ApiContext
+from node.api.http.http_types import Reply, Request
+from node.api.http.problem_details import Problem
+from node.api.http.request_body import read_model
+from node.api.http.routes import ALLOW_EMPTY, Route
+from node.api.v1.models import OPERATIONS_MAX, BatchOperation
+from node.api.v1.overrides import MaintenanceBody, TimedBody
+from node.api.v1.selected_writes import SelectedWrite, SelectionBody, all_skipped_problem, path_of
+from node.api.v1.selectors import Selector, matching_keys, require_matching_endpoints, select_services
+from node.api_types.writes import SelectionWritten
+from node.health.service import Endpoint, find_endpoint
+from node.state.model.command import PutEndpoint
+from node.state.model.command_types import EndpointKey
+from node.state.state import State
+from node.util.fields import to_data
+from node.zone.name import format_name
+
+_Services = Annotated[
+    list[Selector],
+    Meta(
+        min_length=1,
+        max_length=OPERATIONS_MAX,
+        description="names, patterns with * and ?, or selectors of endpoints for the services that have them",
+        examples=[["www.*", "*/tag:blue"]],
+    ),
+]
+
+
+class EndpointsBody(SelectionBody, kw_only=True):
+    """A change of many endpoints."""
+
+    endpoints: Annotated[
+        list[Selector],
+        Meta(
+            min_length=1,
+            max_length=OPERATIONS_MAX,
+            description="selectors, as in /v1/overrides",
+            examples=[["*/tag:blue"]],
+        ),
+    ]
+    action: Literal["set", "delete"]
+    settings: Annotated[
+        dict[str, Any],
+        Meta(
+            description="for `set`: keys of an endpoint; the others keep their values",
+            examples=[{"priority": 2}],
+        ),
+    ] = field(default_factory=dict)
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Refuse a change without settings, and settings that would be ignored."""
+        if (self.action == "set") != bool(self.settings):
+            yield "settings", "the action set needs settings, and delete takes none"
+
+
+class FailoversBody(TimedBody, kw_only=True):
+    """A failover of many services, or its end."""
+
+    services: _Services
+    action: Literal["start", "end"]
+    to: Annotated[
+        Selector,
+        Meta(description="for `start`: the endpoints to publish in each service", examples=["tag:green"]),
+    ] = ""
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Refuse keys that the action would ignore."""
+        if self.action == "start" and not self.to:
+            yield "to", "enter the endpoints to publish"
+        elif self.action == "end" and (self.to or self.for_s is not None):
+            yield "action", "end takes neither to nor for_s"
+
+
+class MaintenancesBody(MaintenanceBody, kw_only=True):
+    """A maintenance of many services, or its end."""
+
+    services: _Services
+    action: Literal["start", "end"]
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Refuse keys that the action would ignore."""
+        if self.action == "end" and (self.from_at is not None or self.for_s is not None):
+            yield "action", "end takes neither from_at nor for_s"
+
+
+@Route(
+    "POST",
+    "/v1/endpoints",
+    "services:write",
+    EndpointsBody,
+    returns=SelectionWritten,
+    query=(ALLOW_EMPTY,),
+    accepts_zone_scopes=True,
+)
+def post_endpoints(context: ApiContext, request: Request) -> Reply:
+    """Change or remove many endpoints, all or nothing."""
+    body = read_model(EndpointsBody, request)
+    state = context.state()
+    write = SelectedWrite(context, request, "endpoints")
+    guarded = set()
+    for key, endpoint in _select_endpoints(state, body.endpoints, write.skipped).items():
+        path = path_of("services", format_name(key.fqdn), "endpoints", key.address)
+        # The kept settings must still be the present ones. The first step changes the index of its service.
+        condition = None if key.fqdn in guarded else f'"{state.services[key.fqdn].index}"'
+        if body.action == "set":
+            operation = BatchOperation("PUT", path, to_data(endpoint) | body.settings, condition)
+        else:
+            operation = BatchOperation("DELETE", path, None, condition)
+        (step,) = write.plan(_label(key), operation)
+        if not isinstance(step, PutEndpoint) or step.endpoint != endpoint:
+            write.add(_label(key), (step,))
+            guarded.add(key.fqdn)
+    return write.propose(body.plan)
+
+
+def _label(key: EndpointKey) -> str:
+    return f"{format_name(key.fqdn)}/{key.address}"
+
+
+def _select_endpoints(
+    state: State, selectors: list[str], skipped: dict[str, str]
+) -> dict[EndpointKey, Endpoint]:
+    """Return the matching endpoints of definitions, and add other matches to ``skipped``. Raises ``Problem``."""
+    keys = dict.fromkeys(
+        key for text in dict.fromkeys(selectors) for key in require_matching_endpoints(state, text)
+    )
+    endpoints = {}
+    for key in keys:
+        stored = state.services[key.fqdn]
+        if endpoint := find_endpoint(stored.service, key.address):
+            endpoints[key] = endpoint
+            continue
+        host = dict(stored.endpoints)[key.address].host
+        if EndpointKey(key.fqdn, host) not in keys:
+            skipped[_label(key)] = f"it is an address of {host}" if host else "it was replaced"
+    if not endpoints:
+        raise all_skipped_problem("no match is an endpoint of its own", skipped)
+    return endpoints
+
+
+@Route(
+    "POST",
+    "/v1/failovers",
+    "endpoints:operate",
+    FailoversBody,
+    returns=SelectionWritten,
+    query=(ALLOW_EMPTY,),
+    accepts_zone_scopes=True,
+)
+def post_failovers(context: ApiContext, request: Request) -> Reply:
+    """Start or end a failover of many services, all or nothing."""
+    body = read_model(FailoversBody, request)
+    state = context.state()
+    services = select_services(state, body.services)
+    write = SelectedWrite(context, request, "services")
+    for fqdn, is_named in services.items():
+        label = format_name(fqdn)
+        path = path_of("services", label, "failover")
+        if body.action == "end":
+            write.add(label, write.plan(label, BatchOperation("DELETE", path)))
+        elif is_named or any(matching_keys(state.services[fqdn], body.to)):
+            write.add(
+                label, write.plan(label, BatchOperation("PUT", path, {"to": body.to, "for_s": body.for_s}))
+            )
+        else:
+            write.skipped[label] = f"it has no endpoint {body.to}"
+    if len(write.skipped) == len(services):
+        raise Problem(
+            "not_found", f"none of these services has an endpoint {body.to}", "qdns endpoint list -o wide"
+        )
+    return write.propose("")
+
+
+@Route(
+    "POST",
+    "/v1/maintenances",
+    "endpoints:operate",
+    MaintenancesBody,
+    returns=SelectionWritten,
+    query=(ALLOW_EMPTY,),
+    accepts_zone_scopes=True,
+)
+def post_maintenances(context: ApiContext, request: Request) -> Reply:
+    """Start, plan or end a maintenance of many services, all or nothing."""
+    body = read_model(MaintenancesBody, request)
+    state = context.state()
+    times = msgspec.structs.asdict(MaintenanceBody(body.for_s, body.from_at))
+    write = SelectedWrite(context, request, "services")
+    services = select_services(state, body.services)
+    # As in one service, the end of today's maintenance must not cancel the one that is planned for another.
+    is_any_running = any(state.services[fqdn].is_in_maintenance for fqdn in services)
+    for fqdn, is_named in services.items():
+        label = format_name(fqdn)
+        path = path_of("services", label, "maintenance")
+        stored = state.services[fqdn]
+        if body.action == "start":
+            write.add(label, write.plan(label, BatchOperation("PUT", path, times)))
+        elif stored.maintenance is not None and (is_named or stored.is_in_maintenance or not is_any_running):
+            write.add(label, write.plan(label, BatchOperation("DELETE", path)))
+    return write.propose("")

@@ -111,7 +111,7 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
         charted = last_hour
 
     def show(context: ApiContext) -> Response:
-        status = build_status(context, answers, has_services=False)
+        status = build_status(context, answers, is_brief=True)
         state = context.state()
         services = list(state.services.values())
         # Only a service that is not plainly up can have a failure for a banner to describe.

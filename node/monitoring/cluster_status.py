@@ -201,25 +201,27 @@ def _probe_row(probes: ProbeSummary) -> ProberStatus:
 
 
 def build_status(
-    context: NodeContext, answers: Mapping[str, PeerAnswer], *, has_services: bool = True
+    context: NodeContext, answers: Mapping[str, PeerAnswer], *, is_brief: bool = False
 ) -> ClusterStatus:
     """Return the status document from this node's view and the status of the others.
 
-    Without ``has_services``, it has the problems of services, but not their rows, which take most of the time.
+    With ``is_brief``, it has the same problems, but lacks what takes long for thousands of services: their rows, and a
+    digest that no other node's can be compared with.
     """
     state = context.state()
     replica = context.cluster.status()
     search = ProblemSearch()
     if ("check_failed", "critical") in context.findings.counts and not isinstance(state, ZoneView):
         search.parts["checks for alerts"] = None  # some run only there, such as the scan of signatures
-    nodes = node_rows(context, answers, search)
+    is_comparable = any(_number(answer, "applied_index") >= state.index for answer in answers.values())
+    nodes = node_rows(context, answers, search, has_digest=is_comparable or not is_brief)
     own = next(row for row in nodes if row.name == context.node)
     newest = max(state.format, newest_read(nodes))
     blocked_by = nodes_blocking_upgrade(newest, nodes) if newest > state.format else ()
     zones = search.build_rows(sort_names(state.zones), lambda name: _zone_summary(state, name), format_name)
     pushes = target_rows(state, context.pushes(), search)
     services = search.build_rows(
-        until_cancelled(sort_names(state.services if has_services else ())),
+        until_cancelled(sort_names(() if is_brief else state.services)),
         lambda fqdn: service_row(state.services[fqdn]),
         format_name,
     )

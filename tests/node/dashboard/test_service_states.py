@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from node.cluster.peers import PeerAnswer, Peers
 from node.dashboard.badges import health_badge
 from node.health.flap_damping import Failback
 from node.state import service_health
@@ -13,6 +14,7 @@ from node.state.state import ServiceState
 from node.zone.name import from_text
 from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.pages import text
+from tests.support.api_context import returning
 from tests.support.state.hosts import unchecked
 from tests.support.state.sites import EU, NEW, ONE, SORRY, TWO, WITH_FALLBACK, WWW, Site
 
@@ -134,3 +136,16 @@ def test_pages_judge_only_the_services_that_have_changed(monkeypatch: pytest.Mon
     monkeypatch.setattr(service_health, "is_plainly_up", note)
     assert "1 healthy, 1 degraded" in page(site, "/")
     assert judged == {from_text(EU)}
+
+
+@pytest.mark.parametrize(("lag", "is_compared"), [(0, True), (1, False)])
+def test_home_computes_the_digest_only_to_compare_it(
+    api: Api, monkeypatch: pytest.MonkeyPatch, lag: int, is_compared: bool
+) -> None:
+    index = api.cluster.state.index
+    digests = ["0" * 32]
+    peer = {"name": "ns2", "state": "ready", "applied_index": index - lag, "state_digest": "1" * 32}
+    monkeypatch.setattr(Peers, "ask", returning({"ns2": PeerAnswer(peer)}))
+    monkeypatch.setattr(api.context.cluster, "digest", lambda: (index, digests.pop()))
+    assert ("differs from that of" in api.get("/").text) == is_compared
+    assert (not digests) == is_compared

@@ -215,8 +215,10 @@ FORMS = {
     "stop forcing": FormCase(
         "endpoint: Stop forcing down", ENDPOINT, "Stop forcing down", given=(FORCED, DRAINED)
     ),
-    "end hold": FormCase('endpoint: "end-hold"', ENDPOINT, "Put back into DNS now", given=(_hold_primary,)),
-    "drain": FormCase("service_parts: ui.post_button(text", SERVICE, "Drain 192.0.2.10"),
+    "end hold": FormCase(
+        'service_parts: "end-hold"', ENDPOINT, "Put back into DNS now: 192.0.2.10", given=(_hold_primary,)
+    ),
+    "drain": FormCase('service_parts: "link touch"', SERVICE, "Drain 192.0.2.10"),
     "drain for a time": FormCase(
         'service: "drain-form"', SERVICE, "Drain endpoint", ("Drain",), {"for": "30m"}
     ),
@@ -242,6 +244,12 @@ FORMS = {
     ),
     "end maintenance": FormCase(
         'service: "maintained"', SERVICE, "End maintenance", given=(put(f"{SERVICE}/maintenance"),)
+    ),
+    "cancel maintenance": FormCase(
+        'service: "cancel-maintenance"',
+        SERVICE,
+        "Cancel maintenance",
+        given=(put(f"{SERVICE}/maintenance", from_at="2023-12-01T22:00:00Z"),),
     ),
     "test service": FormCase("service: Test now", SERVICE, "Test now", entries=0),
     "undo": FormCase('frame: "Undo"', SERVICE, "Undo", ("Drain 192.0.2.10",)),

@@ -26,6 +26,9 @@ SIZES = (40, 400, 4_000)
 _CONFIG = '[dns]\nlisten = "127.0.0.1:{port}"\nudp_workers = 1\n[encryption]\nsecret = "file:{folder}/secret"\n'
 _SECRETS = {"secret": secrets.token_hex(32)}
 _TIMEOUT_S = 600
+_POLL_S = 0.2
+_IDLE_S = 0.02
+"""A node that takes less processor time between two polls is idle."""
 _OLD = "192.0.2.25"
 _NEW = "192.0.2.26"
 
@@ -58,6 +61,14 @@ class Hoster:
     def node_s(self) -> float:
         assert self.node.process is not None
         return processor_s(self.node.process.pid, with_children=False)
+
+    def node_s_when_idle(self) -> float:
+        """Wait for the work that follows a write, such as a snapshot, so that it does not count for the next one."""
+        last_s = -1.0
+        while (now_s := self.node_s()) - last_s > _IDLE_S:
+            last_s = now_s
+            time.sleep(_POLL_S)
+        return now_s
 
 
 class Task(NamedTuple):
@@ -244,7 +255,7 @@ def time_task(hoster: Hoster, task: Task, way: str, count: int) -> None:
 
 
 def _measure(hoster: Hoster, task: Task, way: str, count: int, patterns: list[str]) -> None:
-    before = (hoster.node_s(), _children_s(), time.monotonic())
+    before = (hoster.node_s_when_idle(), _children_s(), time.monotonic())
     try:
         if way == "qdns":
             hoster.qdns(task.command(patterns))

@@ -63,6 +63,7 @@ def _write(session: Session, method: str, path: str, body: Json) -> Json:
 
 
 def _report(session: Session, reply: Json, noun: str, verb: str) -> None:
-    text = f"{pluralize(len(reply['selected']), noun)} {verb}" if reply["changed"] else "no changes"
+    objects = pluralize(len(reply["selected"]), noun) if reply["selected"] else f"the {noun}s are"
+    text = f"{objects} {verb}" if reply["changed"] else "no changes"
     skipped = f"; {len(reply['skipped']):,} skipped" if reply["skipped"] else ""
     session.out.result(reply, text + skipped)

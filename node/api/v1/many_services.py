@@ -103,8 +103,8 @@ class MaintenancesBody(MaintenanceBody, kw_only=True):
 def post_endpoints(context: ApiContext, request: Request) -> Reply:
     """Change or remove many endpoints, all or nothing."""
     body = read_model(EndpointsBody, request)
-    state = context.state()
     write = SelectedWrite(context, request, "endpoints")
+    state = write.state
     guarded = set()
     for key, endpoint in _select_endpoints(state, body.endpoints, write.skipped).items():
         path = path_of("services", format_name(key.fqdn), "endpoints", key.address)
@@ -158,9 +158,9 @@ def _select_endpoints(
 def post_failovers(context: ApiContext, request: Request) -> Reply:
     """Start or end a failover of many services, all or nothing."""
     body = read_model(FailoversBody, request)
-    state = context.state()
-    services = select_services(state, body.services)
     write = SelectedWrite(context, request, "services")
+    state = write.state
+    services = select_services(state, body.services)
     for fqdn, is_named in services.items():
         label = format_name(fqdn)
         path = path_of("services", label, "failover")
@@ -191,9 +191,9 @@ def post_failovers(context: ApiContext, request: Request) -> Reply:
 def post_maintenances(context: ApiContext, request: Request) -> Reply:
     """Start, plan or end a maintenance of many services, all or nothing."""
     body = read_model(MaintenancesBody, request)
-    state = context.state()
-    times = msgspec.structs.asdict(MaintenanceBody(body.for_s, body.from_at))
     write = SelectedWrite(context, request, "services")
+    state = write.state
+    times = msgspec.structs.asdict(MaintenanceBody(body.for_s, body.from_at))
     services = select_services(state, body.services)
     # As in one service, the end of today's maintenance must not cancel the one that is planned for another.
     is_any_running = any(state.services[fqdn].is_in_maintenance for fqdn in services)

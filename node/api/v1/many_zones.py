@@ -106,14 +106,16 @@ class SignZonesBody(NewKeyBody, kw_only=True):
 def post_rrsets(context: ApiContext, request: Request) -> Reply:
     """Add, set or delete records in many zones, all or nothing."""
     body = read_model(ZoneRRsetsBody, request)
-    state = context.state()
+    write = SelectedWrite(context, request, "zones")
+    state = write.state
     zones = select_zones(state, body.zones)
     type_ = read_type(body.type)
     # The parts of a large change are staged, and a staged part has neither leases nor a class.
     leased = {(key.zone, key.name) for key in state.leases if key.type == type_}
     has_leases = body.lease_s is not None or any((apex, _name_in(apex, body.name)) in leased for apex in zones)
     can_stage = not (has_leases or body.class_name)
-    write = SelectedWrite(context, request, "zones", IMPORTS_MAX if can_stage else None)
+    if can_stage:
+        write.count_max = IMPORTS_MAX
     write.add_zones(zones, partial(_plan_rrset, write, state, body, type_, has_leases=has_leases))
     return write.propose(body.plan, can_stage=can_stage)
 
@@ -190,12 +192,12 @@ def _rrset_operation(body: ZoneRRsetsBody, path: str, present: RRset | None) -> 
 def patch_zones(context: ApiContext, request: Request) -> Reply:
     """Change settings of many zones, all or nothing."""
     body = read_model(ZoneSettingsChange, request)
-    state = context.state()
+    write = SelectedWrite(context, request, "zones")
+    state = write.state
     values = {key: getattr(body, key) for key in ZoneSettingsBody.__struct_fields__}
     given: Row = {key: value for key, value in values.items() if value not in (None, "", [])}
     if not given:
         raise Problem("invalid", "enter at least one setting", "for example default_ttl")
-    write = SelectedWrite(context, request, "zones")
 
     def plan_zone(apex: Name) -> _ZonePlan:
         zone = state.zones[apex]
@@ -216,10 +218,10 @@ def patch_zones(context: ApiContext, request: Request) -> Reply:
 def post_dnssec(context: ApiContext, request: Request) -> Reply:
     """Sign many zones with new keys, all or nothing."""
     body = read_model(SignZonesBody, request)
-    state = context.state()
+    write = SelectedWrite(context, request, "zones")
+    state = write.state
     zones = select_zones(state, body.zones)
     options = msgspec.structs.asdict(NewKeyBody(body.nsec3, body.algorithm))
-    write = SelectedWrite(context, request, "zones")
 
     def plan_zone(apex: Name) -> _ZonePlan:
         label = format_name(apex)

@@ -20,7 +20,7 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Reply, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import Body
-from node.api.v1.bulk import plan_operation
+from node.api.v1.bulk import plan_operation, with_state
 from node.api.v1.models import OPERATIONS_MAX, BatchOperation
 from node.api.v1.responses import write_response
 from node.api.v1.selectors import SPLIT_HINT
@@ -55,11 +55,13 @@ def path_of(*segments: str) -> str:
 class SelectedWrite:
     """Collects the steps for the selected objects, and why some are skipped."""
 
-    def __init__(self, context: ApiContext, request: Request, noun: str, count_max: int | None = None) -> None:
-        self._context = context
+    def __init__(self, context: ApiContext, request: Request, noun: str) -> None:
+        self.state = context.state()
+        """The State on which all objects are selected and planned."""
+        self._context = with_state(context, self.state)
         self._request = request
         self._noun = noun
-        self._count_max = count_max or OBJECTS_MAX
+        self.count_max = OBJECTS_MAX
         self._steps: dict[str, tuple[Step, ...]] = {}
         self._bytes = 0
         self._digest = hashlib.blake2b(digest_size=8)
@@ -88,8 +90,8 @@ class SelectedWrite:
         self._steps[label] = steps
         self._digest.update(msgspec.msgpack.encode((label, present)))
         self._bytes += len(msgspec.msgpack.encode(steps))
-        if len(self._steps) > self._count_max:
-            detail = f"at most {self._count_max:,} {self._noun} can change at once, but more are selected"
+        if len(self._steps) > self.count_max:
+            detail = f"at most {self.count_max:,} {self._noun} can change at once, but more are selected"
             raise Problem("too_large", detail, SPLIT_HINT)
         if self._bytes > ENTRY_BYTES_MAX:
             raise Problem("too_large", f"the change is larger than {ENTRY_BYTES_MAX // 2**20} MiB", SPLIT_HINT)
@@ -101,7 +103,7 @@ class SelectedWrite:
 
         A zone that only a pattern has selected is skipped if it cannot be written. Raises ``Problem`` if all are.
         """
-        whole = self._context.state().whole
+        whole = self.state.whole
         identity = self._request.identity
         unwritable = {}
         for apex, is_named in until_cancelled(zones.items()):
@@ -124,7 +126,7 @@ class SelectedWrite:
 
     def propose(self, agreed_digest: str, *, can_stage: bool = False) -> Reply:
         """Propose all steps as one change. Raises ``Problem`` if ``agreed_digest`` is that of other objects."""
-        state = self._context.state()
+        state = self.state
         digest = self._digest.hexdigest()
         if agreed_digest and agreed_digest != digest:
             raise Problem("precondition", "the cluster changed since the plan was made", "make the plan again")

@@ -204,3 +204,11 @@ def test_plan_does_not_cover_a_later_record(api: Api) -> None:
 def test_invalid_body(api: Api, write: str, more: dict[str, Any]) -> None:
     add_customers(api.cluster, "a.shop")
     assert send(api, write, "*.shop", **more).status_code == 422
+
+
+def test_more_signed_zones_than_one_entry_can_change(api: Api) -> None:
+    add_customers(api.cluster, *(f"z{number:03}.shop" for number in range(300)))
+    for hundred in range(3):
+        send(api, "sign", f"z{hundred}*")
+    assert len(api.cluster.state.signing) == 300
+    assert len(send(api, "add", "*.shop").json()["selected"]) == 300

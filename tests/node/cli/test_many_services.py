@@ -144,3 +144,16 @@ def test_pattern_without_a_match_is_an_error(run_commands: RunCommands, line: st
     (refused,) = run_commands(line.format("*.shpo"))
     assert refused.code == ExitCode.NOT_FOUND
     assert "matches *.shpo" in refused.err
+
+
+def test_address_of_a_host_name_is_skipped(run_commands: RunCommands) -> None:
+    _, listed, only, changed = run_commands(
+        "service create shop.a.shop www.a.shop --check none",
+        "endpoint list shop.a.shop/www.* -o name",
+        "endpoint set shop.a.shop/198.* --site lhr",
+        f"endpoint set */{BLUE} --site lhr",
+    )
+    assert sorted(listed.out.split()) == [f"shop.a.shop/{BLUE}", "shop.a.shop/www.a.shop"]
+    assert "no match is an endpoint of its own" in only.err
+    assert f"! shop.a.shop/{BLUE}   skipped: it is an address of www.a.shop" in changed.out
+    assert "3 endpoints changed; 1 skipped" in changed.out

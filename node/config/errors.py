@@ -49,6 +49,8 @@ class Diagnostic:
     path: Path = ()
     suggestion: str = ""
     level: Literal["error", "warning"] = "error"
+    other_path: Path = ()
+    """Where a repeated object was defined first."""
 
 
 class ConfigError(Exception):
@@ -214,11 +216,11 @@ class Findings:
 
     def duplicates(self, values: Iterable[tuple[object, Path]], message: str) -> None:
         """Add an error at each repeated value other than None."""
-        seen: set[object] = set()
+        first_paths: dict[object, Path] = {}
         for value, path in values:
-            if value is not None and value in seen:
-                self.error(path, message, code="duplicate")
-            seen.add(value)
+            if value is not None and value in first_paths:
+                self.items.append(Diagnostic(message, "duplicate", path=path, other_path=first_paths[value]))
+            first_paths.setdefault(value, path)
 
     @property
     def has_errors(self) -> bool:

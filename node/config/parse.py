@@ -2,8 +2,8 @@
 
 import itertools
 import re
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, cast
 
@@ -65,12 +65,16 @@ def read(path: Path, note: str = "") -> Source:
     except (OSError, ValueError) as error:
         reason = getattr(error, "strerror", None) or str(error)
         raise ConfigError([Diagnostic(f"cannot read {path}: {reason}", "unreadable", str(path))]) from None
+    source = make_source(str(path), content, path.absolute().parent)
+    return replace(source, path=path, is_json=path.suffix.lower() == ".json", note=note)
+
+
+def make_source(name: str, content: bytes, base: Path) -> Source:
+    """Decode the content of a TOML file. Raises ``ConfigError``."""
     if len(content) > FILE_BYTES_MAX:
-        message = f"{path} is larger than {FILE_BYTES_MAX // 1024**2} MiB"
-        raise ConfigError([Diagnostic(message, "too-large", str(path))])
-    text = _decoded(content, str(path))
-    base = path.absolute().parent
-    return Source(str(path), text, base, path, is_json=path.suffix.lower() == ".json", note=note)
+        message = f"{name} is larger than {FILE_BYTES_MAX // 1024**2} MiB"
+        raise ConfigError([Diagnostic(message, "too-large", name)])
+    return Source(name, _decoded(content, name), base)
 
 
 def parse_toml(source: Source) -> dict[str, Any]:
@@ -117,6 +121,10 @@ class ConfigDraft(Findings):
         super().__init__()
         self.base = base
         """Directory where relative paths start."""
+        self.base_of: Callable[[KeyPath], Path] = lambda _path: base
+        """Returns that directory for a table, which may come from one of several files."""
+        self.is_for_plan = False
+        """Whether a running cluster will supply the name servers and the secret for signing."""
         self.zone_directories: dict[KeyPath, Path] = {}
         """For each table of a zone, the directory at which the paths of $INCLUDE start."""
         faults = DocumentErrors()

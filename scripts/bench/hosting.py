@@ -12,13 +12,15 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import batched
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import requests
 
+from node.cli.commands.plan import encode_request
+from node.cli.plan_inputs import load_inputs
 from scripts.bench.support.process_usage import processor_s
 from tests.support.process import Process
 
@@ -46,8 +48,8 @@ class Hoster:
         self.node = node
         self.url = f"http://127.0.0.1:{node.api}"
 
-    def call(self, method: str, path: str, body: Json | None = None) -> Any:
-        response = requests.request(method, self.url + path, json=body, timeout=_TIMEOUT_S)
+    def call(self, method: str, path: str, body: Json | None = None, content: bytes = b"") -> Any:
+        response = requests.request(method, self.url + path, json=body, data=content, timeout=_TIMEOUT_S)
         if not response.ok:
             raise Refused(response.json()["detail"])
         return response.json()
@@ -187,6 +189,37 @@ def _list_blue_endpoints(hoster: Hoster) -> None:
         page = hoster.call("GET", f"/v1/services?endpoints=*/tag:blue&after={page['next']}")
 
 
+def iter_repository_tasks(hoster: Hoster, home: Path, way: str) -> Iterator[Task]:
+    """Yield the tasks with one file for each customer. Their files are prepared in between, which is not timed."""
+    folder = home / "dns"
+
+    def send_files(title: str, verb: str) -> Task:
+        content = encode_request(load_inputs([folder], {}, prune=False), prune=False) if way == "API" else b""
+        return Task(
+            title,
+            lambda _zones: f"{verb} -f {folder}",
+            lambda _hoster, _zones: hoster.call("POST", f"/v1/{verb}", content=content),
+        )
+
+    def download_zones(_hoster: Hoster, _zones: list[str]) -> None:
+        with requests.Session() as session:
+            for path in folder.glob("c*.toml"):
+                session.get(f"{hoster.url}/v1/zones/{path.stem}/file", timeout=_TIMEOUT_S).raise_for_status()
+
+    hoster.qdns(f"export --folder {folder}")
+    yield Task(
+        "export --folder",
+        lambda _zones: f"export --folder {folder}",
+        lambda _hoster, _zones: hoster.call("GET", "/v1/export?split=true"),
+    )
+    yield Task("zone export --folder", lambda _zones: f"zone export --folder {home / 'zones'}", download_zones)
+    yield send_files("plan, no differences", "plan")
+    for path in folder.iterdir():
+        path.write_text(path.read_text().replace("10 mail", "20 mail"))
+    yield send_files("plan, a record in each zone", "plan")
+    yield send_files("apply, a record in each zone", "apply")
+
+
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--zones", type=int, nargs="+", default=SIZES, help="customers (default %(default)s)")
     parser.add_argument("--only", default="", metavar="TEXT", help="only tasks whose title has this text")
@@ -205,6 +238,9 @@ def run(arguments: argparse.Namespace) -> int:
             ):
                 hoster = Hoster(node)
                 add_customers(hoster, count)
+                for task in iter_repository_tasks(hoster, Path(home), way):
+                    if arguments.only in task.title:
+                        time_task(hoster, task, way, count)
                 for task in tasks:
                     time_task(hoster, task, way, count)
     return 0

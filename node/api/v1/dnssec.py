@@ -1,6 +1,6 @@
 """/v1/dnssec and /v1/zones/{zone}/dnssec: signed zones, their keys and DS records."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from typing import Annotated
@@ -22,7 +22,8 @@ from node.api.v1.responses import write_response
 from node.api_types.builders.dnssec import replica_warnings, signing_row
 from node.api_types.dnssec import PrivateKey, PrivateKeys, SignedZone, ZoneSigned
 from node.imports.keys import GivenKey, choose_keys, opt_out_flags, require_one_nsec3_chain
-from node.state.apply.signing import roll_problem
+from node.state.apply.signing import SIGNED_NAMES_MAX, roll_problem
+from node.state.draft import CHANGED_NAMES_MAX
 from node.state.model.command_types import NoteDs, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, State, ZoneSigning
 from node.util.shell import quote_word
@@ -39,6 +40,10 @@ DS_SEEN_TTL_S = 86_400
 """The TTL in seconds that is assumed for a DS that a person has confirmed."""
 _DNSSEC = "/v1/zones/{zone}/dnssec"
 _FORCE = Parameter("force", FLAG, "true: remove the signatures at once, although the parent zone has a DS")
+
+
+_KEY_RECORDS_WEIGHT = 2
+"""The signer counts the new records at the apex as this many further names."""
 
 
 class NewKeyBody(Body):
@@ -129,6 +134,23 @@ def sign(context: ApiContext, zone: Name, body: SignBody) -> SignZone:
     """Return the command to sign a zone with a new key. Raises ``Problem`` if a node of the cluster cannot sign."""
     with _usable_keyring(context) as keyring:
         return SignZone(zone, keyring.new_key(zone, ALGORITHMS[body.algorithm]), _now_s(context), body.nsec3)
+
+
+def require_few_names(sizes: Mapping[Name, int], hint: str) -> None:
+    """Raise ``Problem`` if one entry cannot sign zones with these numbers of names, and say how many fit.
+
+    The log enforces the limit, but it would blame a single zone.
+    """
+    names = 0
+    for count, (apex, size) in enumerate(sizes.items()):
+        # A small zone is signed at once, and of a larger one only the apex.
+        names += _KEY_RECORDS_WEIGHT + (size if size <= SIGNED_NAMES_MAX else 1)
+        if names > CHANGED_NAMES_MAX:
+            detail = (
+                f"one change can sign at most {CHANGED_NAMES_MAX} names, "
+                f"which is enough only for the {count} zones before {format_name(apex)}"
+            )
+            raise Problem("too_large", detail, hint)
 
 
 def sign_with_keys(context: ApiContext, zone: Name, body: SignBody) -> tuple[SignZone, list[str]]:

@@ -8,7 +8,8 @@ from node.api.auth.authorization import missing_scope
 from node.api.context import ApiContext
 from node.api.http.http_types import Identity, Parameter, Request, json_response
 from node.api.http.names import named_zone
-from node.api.http.routes import Route
+from node.api.http.query_params import read_flag
+from node.api.http.routes import FLAG, Route
 from node.api_types.plans import ExportedFile
 from node.cluster.cluster_tables import decrypt_tables
 from node.config.dynamic_names import UpdateRight
@@ -38,6 +39,7 @@ _UNREADABLE_KEY_WARNING = (
     returns=ExportedFile,
     query=(
         Parameter("zone", {"type": "string", "examples": ["example.org"]}, "only this zone and its services"),
+        Parameter("split", FLAG, "true: give each zone a file of its own, in zones"),
     ),
     accepts_zone_scopes=True,
 )
@@ -57,8 +59,10 @@ def get_export(context: ApiContext, request: Request) -> Response:
             problem.detail += f", which it needs to read the whole check of {format_name(stored.service.fqdn)}"
             raise problem
     key_rights, warnings = _read_key_rights(context, state.whole)
-    exported = export(state, (*key_rights, *_iter_token_rights(context, state.whole, request.identity)))
-    return json_response(ExportedFile(state.index, exported.text, warnings + exported.warnings), state.index)
+    rights = (*key_rights, *_iter_token_rights(context, state.whole, request.identity))
+    exported = export(state, rights, split=bool(read_flag(request, "split")))
+    body = ExportedFile(state.index, exported.text, warnings + exported.warnings, dict(exported.zones))
+    return json_response(body, state.index)
 
 
 def _read_key_rights(context: ApiContext, state: State) -> tuple[list[UpdateRight], list[str]]:

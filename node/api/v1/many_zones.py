@@ -13,7 +13,7 @@ from node.api.http.names import read_type
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.request_body import read_model
 from node.api.http.routes import Route
-from node.api.v1.dnssec import NewKeyBody
+from node.api.v1.dnssec import NewKeyBody, require_few_names
 from node.api.v1.models import BatchOperation, Comment, LeaseSeconds, ZoneSettingsBody
 from node.api.v1.selected_writes import SelectedWrite, SelectionBody, path_of
 from node.api.v1.selectors import SPLIT_HINT, ZoneSelectors, select_zones
@@ -22,9 +22,8 @@ from node.api_types.field_types import Row
 from node.api_types.writes import SelectionWritten
 from node.state.apply.classes import find_class_rrset
 from node.state.apply.rrset_edits import RRsetEdit
-from node.state.apply.signing import SIGNED_NAMES_MAX, find_own_rrset
+from node.state.apply.signing import find_own_rrset
 from node.state.apply.zone_import import IMPORTS_MAX
-from node.state.draft import CHANGED_NAMES_MAX
 from node.state.model.class_types import ChangeClassRRset
 from node.state.model.command import ChangeZone, PutZone, Step
 from node.state.model.command_types import AddRdatas, PutRRset, RemoveRdatas
@@ -35,8 +34,6 @@ from node.zone.rrset import RDATAS_MAX, RRset
 
 _Zones = Annotated[ZoneSelectors, Meta(min_length=1)]
 _ZonePlan = tuple[tuple[Step, ...], object]
-_KEY_RECORDS_WEIGHT = 2
-"""The signer counts the new records at the apex as this many further names."""
 
 
 class ZoneRRsetsBody(SelectionBody, kw_only=True):
@@ -234,23 +231,6 @@ def post_dnssec(context: ApiContext, request: Request) -> Reply:
         ), None
 
     write.add_zones(zones, plan_zone)
-    _require_few_names(state, [apex for apex in zones if format_name(apex) not in write.skipped])
+    signed = (apex for apex in zones if format_name(apex) not in write.skipped)
+    require_few_names({apex: len(state.zones[apex].nodes) for apex in signed}, SPLIT_HINT)
     return write.propose(body.plan)
-
-
-def _require_few_names(state: State, zones: list[Name]) -> None:
-    """Raise ``Problem`` if one entry cannot sign all these zones, and say how many fit.
-
-    The log enforces the limit, but it would blame a single zone.
-    """
-    names = 0
-    for count, apex in enumerate(zones):
-        # A small zone is signed at once, and of a larger one only the apex.
-        size = len(state.zones[apex].nodes)
-        names += _KEY_RECORDS_WEIGHT + (size if size <= SIGNED_NAMES_MAX else 1)
-        if names > CHANGED_NAMES_MAX:
-            detail = (
-                f"one change can sign at most {CHANGED_NAMES_MAX} names, "
-                f"which is enough only for the {count} zones before {format_name(apex)}"
-            )
-            raise Problem("too_large", detail, SPLIT_HINT)

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from node.state.model.command import ZoneSettings
+from node.state.model.command import PutZone, ZoneSettings
 from node.zone.name import Name, from_wire
 from node.zone.rrset import NS, SOA, RRset, make_rrset
 from node.zone.zone import Zone
@@ -46,6 +46,13 @@ def settings_of(soa: RRset, nameservers: Iterable[Name] = ()) -> ZoneSettings:
     # msgspec leaves out a default only if it is the same object, and all nodes must encode the same bytes.
     own = {key: number for key, number in numbers.items() if number != _DEFAULTS[key]}
     return ZoneSettings(servers, contact, **own)
+
+
+def with_name_servers(command: PutZone, servers: tuple[Name, ...]) -> PutZone:
+    """Return a zone's command with other name servers in its settings."""
+    return msgspec.structs.replace(
+        command, settings=msgspec.structs.replace(command.settings, nameservers=servers)
+    )
 
 
 def zone_settings(zone: Zone) -> ZoneSettings:

@@ -3,6 +3,7 @@
 import json
 from typing import Any
 
+import httpx
 import pytest
 from msgspec.structs import replace
 
@@ -92,9 +93,13 @@ def test_writer_sees_paths_and_the_names_of_changed_options(api: Api, scopes: tu
 @pytest.mark.parametrize("scopes", READERS)
 def test_reader_sees_no_path_and_no_secret(api: Api, scopes: tuple[str, ...]) -> None:
     headers = log_in(api, scopes)
-    (changed,) = plan(api, headers, with_check(NEW))
-    assert changed["text"] == FOR_READERS
-    assert changed["before"]["healthcheck"]["url"] == "http://{}:80/(hidden)"
+    if Identity("ci", scopes).may_write:  # it may write something, but not this
+        with pytest.raises(httpx.HTTPStatusError, match="403"):
+            plan(api, headers, with_check(NEW))
+    else:
+        (changed,) = plan(api, headers, with_check(NEW))
+        assert changed["text"] == FOR_READERS
+        assert changed["before"]["healthcheck"]["url"] == "http://{}:80/(hidden)"
 
     api.cluster.do(PutService(with_check(NEW)))
     undo = f"/v1/audit/{api.cluster.state.index}/undo"

@@ -391,9 +391,7 @@ def test_whatever_is_accepted_can_be_shown(
     assert not failed, "\n".join(failed)
 
 
-@pytest.mark.parametrize(
-    "changes", [{"default_ttl": 2**64}, {"negative_ttl": -1}, {"refresh_s": 2**32}, {"nameservers": ()}]
-)
+@pytest.mark.parametrize("changes", [{"default_ttl": 2**64}, {"negative_ttl": -1}, {"refresh_s": 2**32}])
 def test_plan_with_impossible_settings_is_refused(api: Api, changes: dict[str, Any]) -> None:
     desired = plan.DesiredState(zones=(PutZone(ZONE, msgspec.structs.replace(SETTINGS, **changes)),))
     assert api.call("POST", "/v1/apply", content=plan.encode(desired), headers=bearer(ADMIN)).status_code == 422

@@ -179,11 +179,11 @@ def test_a_large_change_takes_effect_with_the_last_entry(api: Api) -> None:
 
 
 def test_scopes(cluster: FakeCluster) -> None:
-    """Who may read may plan; applying takes the scope of each change."""
+    """Applying takes the scope of each change, and a plan tells that beforehand."""
     api = Api(cluster)
     api.put("/v1/tokens/admin", json=body("admin", secret=ADMIN))
     api.put("/v1/tokens/ci", json=body("services:write"), headers=bearer(ADMIN))
-    assert post(api, "/v1/plan", headers=bearer(SECRET)).status_code == 200
+    assert post(api, "/v1/plan", headers=bearer(SECRET)).status_code == 403
     refused = post(api, "/v1/apply", headers=bearer(SECRET))
     assert refused.status_code == 403
     assert "records:write zone=example.org" in refused.json()["detail"]

@@ -3,7 +3,7 @@
 import pytest
 import tomli
 
-from node.cli.commands.plan import _body
+from node.cli.commands.plan import encode_request
 from node.health.service import Service, ServiceDefaults
 from node.state.changes.plan import DesiredState, encode
 from node.state.model.command import SetServiceDefaults
@@ -81,13 +81,15 @@ def test_file_without_defaults_keeps_them_unless_it_prunes() -> None:
     api.put("/v1/tokens/ci", json=body("write", secret="ci-secret"), headers=bearer("admin-secret"))
     config = accepted(MINIMAL + SERVICE)
 
-    reply = api.call("POST", "/v1/apply", content=_body(config, prune=False), headers=bearer("ci-secret"))
+    reply = api.call(
+        "POST", "/v1/apply", content=encode_request(config, prune=False), headers=bearer("ci-secret")
+    )
     assert reply.status_code == 200, reply.text
     changes = {(change["change"], change["kind"]) for change in reply.json()["changes"]}
     assert changes == {("left", "defaults"), ("added", "service")}
     assert seeded.service_defaults == cluster.state.service_defaults
 
-    pruning = _body(config, prune=True)
+    pruning = encode_request(config, prune=True)
     assert api.call("POST", "/v1/apply", content=pruning, headers=bearer("ci-secret")).status_code == 403
     assert api.call("POST", "/v1/apply", content=pruning, headers=bearer("admin-secret")).status_code == 200
     assert cluster.state.service_defaults == ServiceDefaults()
@@ -96,7 +98,7 @@ def test_file_without_defaults_keeps_them_unless_it_prunes() -> None:
 @pytest.mark.parametrize("written", ["default_ttl = 5\n", "[health]\nfall = 2\n"])
 def test_file_can_set_the_defaults_back(api: Api, written: str) -> None:
     api.cluster.do(SetServiceDefaults(ServiceDefaults(ttl=30, fall=5)))
-    request = _body(accepted(MINIMAL + written), prune=False)
+    request = encode_request(accepted(MINIMAL + written), prune=False)
     assert api.call("POST", "/v1/apply", content=request).status_code == 200
     assert api.cluster.state.service_defaults == ServiceDefaults()
 

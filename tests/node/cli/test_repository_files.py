@@ -1,0 +1,297 @@
+"""``plan``, ``apply`` and the exports with a repository of several files."""
+
+import io
+from pathlib import Path
+
+import pytest
+
+from node.cli.errors import ExitCode
+from node.state.apply.settings import SETTINGS as CLUSTER_SETTINGS
+from node.state.model.settings_types import ClusterSettings
+from node.state.model.zone_settings import zone_settings
+from node.zone.name import format_name, from_text
+from tests.support.api.fake_cluster import ZONE, Api, FakeCluster
+from tests.support.api.tokens import ADMIN, SECRET, bearer, body
+from tests.support.cli.results import RunCommands
+
+SERVERS = 'nameservers = ["ns1.example.net"]'
+ONE = from_text("one.test")
+
+
+def zone(name: str, *keys: str) -> str:
+    return "\n".join(("[[zones]]", f'name = "{name}"', *keys, ""))
+
+
+def service(fqdn: str, address: str = "203.0.113.10") -> str:
+    return f'[[services]]\nfqdn = "{fqdn}"\nhealthcheck = "http://{{}}/"\nendpoints = ["{address}"]\n'
+
+
+def write(name: str, text: str) -> None:
+    Path(name).parent.mkdir(exist_ok=True, parents=True)
+    Path(name).write_text(text)
+
+
+def servers_of(cluster: FakeCluster, name: str) -> list[str]:
+    return list(map(format_name, zone_settings(cluster.state.zones[from_text(name)]).nameservers))
+
+
+def test_files_folders_and_standard_input_are_one_change(
+    cluster: FakeCluster, run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write("dns/one.toml", zone("one.test", SERVERS))
+    write("dns/.#one.toml", "the lock of an editor")
+    write("dns/README.md", "no configuration")
+    write("other/two.toml", zone("two.test", SERVERS, 'file = "two.zone"') + "[health]\nfall = 4\n")
+    write("other/two.zone", "mail 60 A 192.0.2.25\n")
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(service("www.one.test").encode())))
+    index = cluster.state.index
+    (result,) = run_commands("apply -f dns -f other/two.toml -f - -f dns/one.toml")
+    assert result.code == 0, result.err
+    assert cluster.state.index == index + 1
+    assert from_text("mail.two.test") in cluster.state.zones[from_text("two.test")].nodes
+    assert cluster.state.services[from_text("www.one.test")].service.fall == 4
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        zone("ONE.test.", SERVERS),
+        service("www.one.test"),
+        '[[classes]]\nname = "office"\n',
+        '[[catalogs]]\nname = "catalog.invalid"\n',
+        '[[push]]\nname = "far"\ntype = "rfc2136"\nserver = "192.0.2.53"\nzones = ["one.test"]\n',
+        '[settings]\nalso_notify = ["192.0.2.53"]\n',
+    ],
+)
+def test_object_in_two_files_names_both_places(run_commands: RunCommands, text: str) -> None:
+    write("dns/a.toml", zone("one.test", SERVERS) if "[[zones]]" not in text else "")
+    write("dns/b.toml", text)
+    write("dns/c.toml", f"# a comment\n\n\n{text}")
+    (result,) = run_commands("apply -f dns")
+    assert result.code == ExitCode.CONFIG
+    assert any(f"dns/b.toml:{line}:" in result.err for line in (1, 2))
+    assert any(f"dns/c.toml:{line}:" in result.err for line in (4, 5))
+
+
+@pytest.mark.parametrize(("fall", "code"), [(3, 0), (4, ExitCode.CONFIG)])
+def test_defaults_may_be_repeated_only_with_the_same_value(
+    run_commands: RunCommands, fall: int, code: int
+) -> None:
+    write("dns/a.toml", "[health]\nfall = 3\n")
+    write("dns/b.toml", f"[health]\nfall = {fall}\nrise = 5\n")
+    (result,) = run_commands("apply -f dns")
+    assert result.code == code
+
+
+def test_error_names_the_place_in_its_own_file(run_commands: RunCommands) -> None:
+    write("dns/a.toml", zone("one.test", SERVERS) + service("a.one.test"))
+    write("dns/b.toml", service("b.one.test") + 'ttl = "soon"\n')
+    (result,) = run_commands("plan -f dns")
+    assert "services[0].ttl" in result.err
+    assert "dns/b.toml:5:" in result.err
+
+
+@pytest.mark.parametrize(
+    "fault", ["missing", "dangling link", "empty folder", "empty file", "subfolder", "syntax"]
+)
+def test_unusable_input_changes_nothing(cluster: FakeCluster, run_commands: RunCommands, fault: str) -> None:
+    write("dns/one.toml", zone("one.test", SERVERS))
+    Path("more").mkdir()
+    given = "more/two.toml" if fault == "missing" else "more"
+    if fault == "dangling link":
+        Path("more/two.toml").symlink_to("nowhere")
+    elif fault in ("empty file", "syntax"):
+        write("more/two.toml", "[[zones]" if fault == "syntax" else "\n")
+    elif fault == "subfolder":
+        write("more/two.toml", zone("two.test", SERVERS))
+        write("more/old/example.org.toml", zone("example.org"))
+    index = cluster.state.index
+    (result,) = run_commands(f"apply -f dns -f {given} --prune --yes")
+    assert result.code in (ExitCode.USAGE, ExitCode.CONFIG)
+    assert "more" in result.err
+    assert cluster.state.index == index
+
+
+def test_exported_zone_among_other_files_is_still_only_a_part(
+    cluster: FakeCluster, run_commands: RunCommands
+) -> None:
+    write("dns/one.toml", zone("one.test", SERVERS))
+    write("two.toml", zone("two.test", SERVERS))
+    _, exported = run_commands("apply -f dns -f two.toml", "export --zone two.test")
+    write("dns/two.toml", exported.out)
+    (result,) = run_commands("apply -f dns --prune --yes")
+    assert "dns/two.toml has only a part of the cluster" in result.err
+    assert ZONE in cluster.state.zones
+
+
+# --- signing --------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("is_new", [True, False])
+@pytest.mark.parametrize("key", ["true", '{ nsec3 = true, algorithm = "ed25519" }'])
+def test_file_signs_an_unsigned_zone(
+    cluster: FakeCluster, run_commands: RunCommands, key: str, is_new: bool
+) -> None:
+    if not is_new:
+        Api(cluster).put("/v1/zones/one.test", json={"nameservers": ["ns1.example.net"]})
+    write("dns.toml", zone("one.test", SERVERS, f"dnssec = {key}"))
+    planned, applied, again, exported = run_commands(
+        "plan -f dns.toml", "apply -f dns.toml", "plan -f dns.toml", "export"
+    )
+    assert "+ dnssec one.test" in planned.out
+    assert applied.code == 0
+    assert cluster.state.signing[ONE].nsec3 == (key != "true")
+    assert cluster.state.signing[ONE].keys[0].algorithm == (13 if key == "true" else 15)
+    assert (again.code, again.err) == (0, "")
+    assert "dnssec" not in exported.out
+
+
+@pytest.mark.parametrize("key", ["dnssec = false", "", "dnssec = { nsec3 = true }"])
+def test_file_leaves_a_signed_zone_as_it_is(cluster: FakeCluster, run_commands: RunCommands, key: str) -> None:
+    write("signed.toml", zone("one.test", SERVERS, "dnssec = true"))
+    write("later.toml", zone("one.test", SERVERS, key))
+    run_commands("apply -f signed.toml")
+    signing = cluster.state.signing[ONE]
+    (result,) = run_commands("apply -f later.toml")
+    assert cluster.state.signing[ONE] == signing
+    assert ("already signed without NSEC3" in result.err) == ("nsec3" in key)
+
+
+def test_large_new_zone_is_signed_in_the_same_change(cluster: FakeCluster, run_commands: RunCommands) -> None:
+    records = "\n".join(f"host{number} 60 A 192.0.2.1" for number in range(1_500))
+    write("dns.toml", zone("one.test", SERVERS, "dnssec = true", f"records = '''\n{records}'''"))
+    (result,) = run_commands("apply -f dns.toml")
+    assert result.code == 0, result.err
+    assert ONE in cluster.state.signing
+
+
+def test_too_many_zones_to_sign_are_refused_with_the_way_to_split(run_commands: RunCommands) -> None:
+    def sign_many(count: int) -> str:
+        names = (f"c{number:03}.test" for number in range(count))
+        return "".join(
+            zone(name, SERVERS, "dnssec = true", "records = 'mail 60 A 192.0.2.25'") + service(f"www.{name}")
+            for name in names
+        )
+
+    write("all.toml", sign_many(150))
+    write("first.toml", sign_many(100))
+    refused, first, rest = run_commands("apply -f all.toml", "apply -f first.toml", "apply -f all.toml")
+    assert "only for the 100 zones before c100.test" in refused.err
+    assert first.code == 0, first.err
+    assert rest.code == 0, rest.err
+
+
+# --- name servers ---------------------------------------------------------------------------------
+
+
+def test_new_zone_gets_the_default_name_servers_and_an_old_one_keeps_its_own(
+    cluster: FakeCluster, run_commands: RunCommands
+) -> None:
+    Api(cluster).put("/v1/zones/one.test", json={"nameservers": ["ns2.example.net", "ns1.example.net"]})
+    cluster.do(CLUSTER_SETTINGS.put(ClusterSettings(nameservers_from=ZONE)))
+    records = "records = 'www 60 A 192.0.2.1'"
+    write("dns.toml", zone("one.test", records) + zone("two.test", records))
+    applied, again = run_commands("apply -f dns.toml", "plan -f dns.toml")
+    assert applied.code == 0, applied.err
+    assert servers_of(cluster, "one.test") == ["ns2.example.net", "ns1.example.net"]
+    assert servers_of(cluster, "two.test") == ["ns1.example.org"]
+    assert again.code == 0
+
+
+def test_default_name_servers_may_come_from_a_later_file(
+    cluster: FakeCluster, run_commands: RunCommands
+) -> None:
+    write("dns/a.toml", zone("one.test"))
+    write("dns/z.toml", zone("hoster.test", SERVERS) + '[settings]\nnameservers_from = "hoster.test"\n')
+    run_commands("apply -f dns")
+    assert servers_of(cluster, "one.test") == ["ns1.example.net"]
+
+
+def test_zone_without_any_name_servers_is_refused(cluster: FakeCluster, run_commands: RunCommands) -> None:
+    cluster.do(CLUSTER_SETTINGS.put(ClusterSettings(nameservers_from=ZONE)))
+    Api(cluster).call("DELETE", "/v1/services/www.example.org")
+    Api(cluster).call("DELETE", "/v1/zones/example.org?accept_loss=true").raise_for_status()
+    write("dns.toml", zone("one.test"))
+    (result,) = run_commands("apply -f dns.toml")
+    assert "one.test has no name servers, and there are no default ones" in result.err
+
+
+# --- rights ---------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("scope", "codes"),
+    [
+        ("write", (ExitCode.DIFFERENT, 0)),
+        ("records:write", (ExitCode.FORBIDDEN, ExitCode.FORBIDDEN)),
+        ("write zone=example.org", (ExitCode.FORBIDDEN, ExitCode.FORBIDDEN)),
+        ("read", (ExitCode.DIFFERENT, ExitCode.FORBIDDEN)),
+    ],
+)
+def test_plan_is_forbidden_if_apply_is(
+    cluster: FakeCluster,
+    run_commands: RunCommands,
+    monkeypatch: pytest.MonkeyPatch,
+    scope: str,
+    codes: tuple[int, int],
+) -> None:
+    Api(cluster).put("/v1/tokens/admin", json=body("admin", secret=ADMIN))
+    Api(cluster).put("/v1/tokens/ci", json=body(scope), headers=bearer(ADMIN)).raise_for_status()
+    monkeypatch.setenv("QDNS_TOKEN", SECRET)
+    write("dns.toml", zone("one.test", SERVERS) + service("www.one.test"))
+    planned, applied = run_commands("plan -f dns.toml", "apply -f dns.toml")
+    assert (planned.code, applied.code) == codes
+    assert ("may only read" in planned.err) == (scope == "read")
+
+
+# --- exports --------------------------------------------------------------------------------------
+
+
+@pytest.fixture(name="customers")
+def _customers(run_commands: RunCommands) -> None:
+    secondary = zone("second.test", 'primary = ["192.0.2.53"]')
+    reverse = zone("0/25.2.0.192.in-addr.arpa", SERVERS, "records = '1 60 PTR www.one.test.'")
+    one = zone("one.test", SERVERS, "dnssec = true", "records = 'mail 60 A 192.0.2.25'") + service(
+        "www.one.test"
+    )
+    write("start.toml", one + zone("lab.one.test", SERVERS) + reverse + secondary + "[health]\nfall = 4\n")
+    (result,) = run_commands("apply -f start.toml")
+    assert result.code == 0, result.err
+
+
+@pytest.mark.usefixtures("customers")
+def test_exported_folder_reads_back_as_a_whole_and_file_by_file(run_commands: RunCommands) -> None:
+    exported, whole = run_commands("export --folder dns", "plan -f dns --prune")
+    assert exported.code == 0, exported.err
+    assert whole.code == 0, whole.out + whole.err
+    assert sorted(path.name for path in Path("dns").iterdir()) == [
+        "0%2F25.2.0.192.in-addr.arpa.toml",
+        "@common.toml",
+        "example.org.toml",
+        "lab.one.test.toml",
+        "one.test.toml",
+        "second.test.toml",
+    ]
+    assert "www.one.test" in Path("dns/one.test.toml").read_text()
+    assert {result.code for result in run_commands(*(f"plan -f {path}" for path in Path("dns").iterdir()))} == {
+        0
+    }
+
+
+@pytest.mark.usefixtures("customers")
+def test_exported_zone_files_read_back(run_commands: RunCommands) -> None:
+    exported, compared = run_commands("zone export --folder zones", "zone diff zones")
+    assert "left out: second.test" in exported.err
+    assert len(list(Path("zones").iterdir())) == 4
+    assert compared.code == 0, compared.out + compared.err
+
+
+@pytest.mark.parametrize(("command", "suffix"), [("export", "toml"), ("zone export", "zone")])
+def test_export_refuses_the_file_of_a_deleted_zone(
+    run_commands: RunCommands, command: str, suffix: str
+) -> None:
+    write(f"out/gone.test.{suffix}", "old")
+    write(f"out/example.org.{suffix}", "old")
+    (result,) = run_commands(f"{command} --folder out")
+    assert f"gone.test.{suffix}" in result.err
+    assert Path(f"out/example.org.{suffix}").read_text() == "old"

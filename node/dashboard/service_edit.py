@@ -165,7 +165,7 @@ def post_new_service(context: ApiContext, request: Request) -> Reply:
         raise Problem(
             "precondition",
             f"someone else changed the records of {name} in the meantime",
-            "go back to the zone, and click Add check again",
+            "check the addresses, and try again",
         )
     if sent.get("action") == "test":
         return _test_first(

@@ -28,6 +28,7 @@ def test_totals_and_buttons_of_a_long_preview_are_in_view(width: int, height: in
             sync_api.expect(page.get_by_text("This deletes 200")).to_be_in_viewport(timeout=30_000)
             for name in ("Delete zone", "Back"):
                 sync_api.expect(page.get_by_role("button", name=name, exact=True)).to_be_in_viewport(ratio=1)
+            assert page.evaluate("document.documentElement.scrollHeight") < 2 * height
             assert page_defects(page) == []
 
     run_in_thread(cluster, work)

@@ -188,6 +188,13 @@ FORMS = {
         "Create service",
         typed={"fqdn": "api.example.org", "address_0": "192.0.2.30"},
     ),
+    "add check": FormCase(
+        'service_new: "service"',
+        "/new-service?from=mail.example.org",
+        "Add check",
+        typed={"path": "/health"},
+        given=(RECORD,),
+    ),
     "edit service": FormCase(
         'service_settings: "settings"',
         f"{SERVICE}/settings",

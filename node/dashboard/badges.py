@@ -112,11 +112,18 @@ def health_badge(stored: ServiceState) -> Badge:
         return "Not checked yet", ""
     if not stored.endpoints:
         return "No endpoints", ""
+    if has_no_check(stored) and health.state == "up":
+        return "Not checked", ""
     parts = [_find_headline(health), _count_endpoints(stored)]
     # Such a name keeps its last addresses for an hour, and they may be up.
     if unresolved := sum(bool(host.unresolved_ms) for host in stored.hosts.values()):
         parts.append(f"{unresolved} unresolved")
     return ", ".join(filter(None, parts)), _SERVICE_TONES[health.severity]
+
+
+def has_no_check(stored: ServiceState) -> bool:
+    """Return whether nothing tests the endpoints: neither the service, nor a pool with checks of its own."""
+    return stored.service.check.kind == "none" and not any(host.publisher for host in stored.hosts.values())
 
 
 def _find_headline(health: ServiceHealth) -> str:

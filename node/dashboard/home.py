@@ -17,7 +17,7 @@ from node.api_types.problem_summary import SERVICE_FAILURES, count_running, merg
 from node.api_types.problems import StatusProblem
 from node.api_types.services import ServiceSummary
 from node.api_types.status import ClusterStatus
-from node.dashboard.badges import frozen_badge, health_badge, health_of_service, rank_service
+from node.dashboard.badges import frozen_badge, has_no_check, health_badge, health_of_service, rank_service
 from node.dashboard.layout import as_sentence, find_names, page, render_page, url_part
 from node.dashboard.sentences import activity_lines
 from node.dashboard.traffic import read_range, summarize
@@ -149,9 +149,14 @@ def _is_remarkable(stored: ServiceState) -> bool:
     return health_of_service(stored).is_remarkable
 
 
+def _counted_state(stored: ServiceState) -> Condition:
+    state = health_of_service(stored).state
+    return "checking" if state == "up" and has_no_check(stored) else state
+
+
 def _count_services(services: Sequence[ServiceState], *, is_frozen: bool) -> str:
     """Return a text such as "7 healthy, 1 down". A node that learns of no new verdicts calls none healthy."""
-    counts = Counter(health_of_service(stored).state for stored in services)
+    counts = Counter(map(_counted_state, services))
     if is_frozen:
         counts["checking"] += counts.pop("up", 0)
     return ", ".join(f"{counts[state]:,} {word}" for state, word in _COUNTED_AS.items() if counts[state])

@@ -71,6 +71,13 @@ def test_badge_and_count_of_a_service(
     assert f"Services 1 1 {count} Zones" in page(site, "/")
 
 
+def test_service_without_a_check_is_not_called_healthy() -> None:
+    site = Site()
+    site.do(unchecked(WWW, ONE, TWO))
+    assert health_badge(site.stored) == ("Not checked", "")
+    assert "1 not checked" in page(site, "/")
+
+
 def test_pool_that_waits_for_a_manual_failback_is_on_hold() -> None:
     site = Site(EU)
     site.do(unchecked(WWW, EU, NEW, failback=Failback("manual")))
@@ -134,7 +141,7 @@ def test_pages_judge_only_the_services_that_have_changed(monkeypatch: pytest.Mon
         return is_plainly_up(stored)
 
     monkeypatch.setattr(service_health, "is_plainly_up", note)
-    assert "1 healthy, 1 degraded" in page(site, "/")
+    assert "1 degraded, 1 not checked" in page(site, "/")
     assert judged == {from_text(EU)}
 
 

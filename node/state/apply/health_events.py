@@ -9,18 +9,21 @@ from node.health.terms import is_ipv6
 from node.health.verdict import write_rule
 from node.state.draft import Draft
 from node.state.endpoints import (
+    checked_service,
     current_selection,
     drained_keys,
     iter_voted_endpoints,
 )
 from node.state.event_values import (
     LISTED_MAX,
+    list_values,
 )
 from node.state.state import (
     AliasState,
     EndpointState,
     Publisher,
     ServiceState,
+    published_hosts,
     record_values,
 )
 from node.zone.name import to_text
@@ -107,8 +110,8 @@ def report_held_recoveries(draft: Draft, before: ServiceState, after: ServiceSta
             report_verdict(draft, after, key, "up", "up", {"cause": "hold_ended", "host": state.host})
 
 
-def report_service(draft: Draft, before: ServiceState, after: ServiceState) -> None:
-    """Add events about fail-open and about the service as a whole."""
+def report_service(draft: Draft, before: ServiceState, after: ServiceState, outage: Mapping[str, str]) -> None:
+    """Add events about fail-open and about the service as a whole. ``outage`` has the values that describe one."""
     text = to_text(after.service.fqdn)
     if before.fail_open != after.fail_open:
         if after.fail_open:
@@ -119,7 +122,8 @@ def report_service(draft: Draft, before: ServiceState, after: ServiceState) -> N
     # When a server dies, its IPv4 address may be voted down first. That alert must not be the last word.
     has_widened = before.is_only_ipv4_down and not after.is_only_ipv4_down
     if after.is_down and (has_widened or not before.is_down):
-        _report_down(draft, after, **maintenance_values(after))
+        widened = "true" if has_widened and draft.state.format >= 5 else ""
+        _report_down(draft, after, widened=widened, **maintenance_values(after), **outage)
     elif before.is_down and not after.is_down:
         draft.add_event("service.up", text, service=text, cause=_why_outage_ended(before, after))
 
@@ -130,6 +134,28 @@ def _why_outage_ended(before: ServiceState, after: ServiceState) -> str:
         return "unused"
     lacks_ipv4 = before.is_only_ipv4_down and all(is_ipv6(str(value)) for value in record_values(after))
     return "no_ipv4" if lacks_ipv4 else ""
+
+
+def iter_failed_endpoints(stored: ServiceState) -> Iterator[tuple[str, EndpointState]]:
+    """Yield the rows that are down and not drained."""
+    drained = drained_keys(stored)
+    return ((key, state) for key, state in _iter_down_endpoints(stored) if key not in drained)
+
+
+def answer_values(stored: ServiceState) -> dict[str, str]:
+    """Return what DNS answers to the visitors whom an outage affects, as values of an event."""
+    records = list(map(str, record_values(stored)))
+    if stored.is_only_ipv4_down:
+        records = [record for record in records if not is_ipv6(record)]
+    return {"visitors": _classify_answer(stored) if records else "nothing"} | list_values("served", records)
+
+
+def _classify_answer(stored: ServiceState) -> str:
+    published = set(stored.published)
+    has_own_fallback = not stored.fail_open and not published.isdisjoint(checked_service(stored).fallback_keys)
+    if has_own_fallback or any(host.is_fallback for host in published_hosts(stored).values()):
+        return "fallback"
+    return "failed" if published.isdisjoint(stored.awaited) else "unchecked"
 
 
 def report_lasting_outage(draft: Draft, before: ServiceState) -> None:
@@ -155,7 +181,7 @@ def _report_down(draft: Draft, stored: ServiceState, **data: str) -> None:
     draft.add_event("service.down", text, service=text, family=family, **data)
 
 
-def report_published(draft: Draft, before: Publisher, after: Publisher, former_ttl: int) -> None:
+def report_published(draft: Draft, before: Publisher, after: Publisher, former_ttl: int, **values: str) -> None:
     """Add an event with the withdrawn and published addresses, the reasons, and a changed TTL."""
     withdrawn = [address for address in before.published if address not in after.published]
     published = [address for address in after.published if address not in before.published]
@@ -178,6 +204,7 @@ def report_published(draft: Draft, before: Publisher, after: Publisher, former_t
         # Without host names, the records are the published endpoints.
         records=" ".join(map(str, records[:LISTED_MAX])) if is_cname or after.hosts else "",
         records_count=str(len(records)),
+        **values,
     )
 
 

@@ -244,7 +244,8 @@ def _records_changed(values: Values) -> str:
         records = "1 address is in DNS" if count == 1 else f"{count or 'no'} addresses are in DNS"
         records += f": {_listed(values, 'records')}" if "records" in values else ""
     ttl = f"ttl {values['ttl_before']} -> {values['ttl']}" if "ttl_before" in values else ""
-    return _join(_moved(values, "withdrawn"), _moved(values, "published"), ttl, records)
+    cause = f"the ALIAS follows a change of {values['target']}" if "target" in values else ""
+    return _join(cause, _moved(values, "withdrawn"), _moved(values, "published"), ttl, records)
 
 
 def _hold_started(values: Values) -> str:
@@ -303,6 +304,23 @@ def outage_end(text: str, prefix: str = "") -> Template:
         "no_ipv4": prefix + "no IPv4 endpoint is in use any more",
     }
     return lambda values: fill(causes.get(values.get("cause", ""), text), values)
+
+
+def describe_failure(values: Values, address: str) -> str:
+    """Return why an endpoint in the ``outage_values`` is down, such as ``HTTP 503``."""
+    prefix = f"{address}/"
+    own = {key.removeprefix(prefix): value for key, value in values.items() if key.startswith(prefix)}
+    return own.get("evidence") or verdict_evidence({"endpoint": address, **own})
+
+
+_OUTAGE_ANSWERS = {"failed": "failed", "fallback": "the fallback", "unchecked": "not yet checked"}
+
+
+def describe_outage_answer(values: Values) -> str:
+    """Return what visitors got according to the ``outage_values``, such as ``192.0.2.9 (the fallback)``."""
+    if "served" not in values:
+        return "no address"
+    return f"{_listed(values, 'served')} ({_OUTAGE_ANSWERS[values['visitors']]})"
 
 
 def _left(values: Values) -> str:

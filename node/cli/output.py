@@ -2,7 +2,7 @@
 
 In a pipe, columns are never cut and have no colour. On a terminal that is too narrow, flexible columns are cut first,
 then columns are dropped from the right. Advice and warnings that this hides follow the table as footnotes. Lines of
-text are wrapped.
+text are wrapped, and so are the cells of a ``wrapped_column``.
 """
 
 import io
@@ -45,6 +45,8 @@ class Column[RowT = dict[str, Any]]:
     """The advice or warning in a cell, if it has any. It follows the table if the cell is cut or dropped."""
     announced_as: str = ""
     """If set, a line below the table calls the column by this name when it is dropped."""
+    label_below: str | None = None
+    """If set, a cell without room is wrapped below its row, after this label. Only the last columns can have one."""
 
     def text(self, row: Any) -> object:
         """Return the content of a cell."""
@@ -70,6 +72,13 @@ def message_column[T](title: str, message: Callable[[T], str | None], *, wide: b
     return Column(title, lambda row: or_dash(message(row)), wide=wide, flexible=True, footnote=message)
 
 
+def wrapped_column[T](
+    title: str, value: Callable[[T], object], label: str = "", *, wide: bool = False
+) -> Column[T]:
+    """Return a column whose cells a narrow terminal shows in full below their rows."""
+    return Column(title, lambda row: or_dash(value(row)), wide=wide, label_below=label)
+
+
 def age_column[T](title: str, time: Callable[[T], str | None]) -> Column[T]:
     """Return a column with the age of a time; in CSV it has the time."""
     return Column(title, lambda row: ago(time(row)), raw=time)
@@ -87,13 +96,31 @@ def table_lines[T](
     texts = [[printable(terminal.symbols(str(column.text(row)))) for column in columns] for row in rows]
     titles = [column.title if headers else "" for column in columns]
     widths = [max(columns_of(cell) for cell in cells) for cells in zip(titles, *texts, strict=True)]
-    widths = _fitted(widths, columns, terminal.width)
+    while (
+        terminal.width is not None
+        and _total(widths) > terminal.width
+        and columns[len(widths) - 1].label_below is not None
+    ):
+        widths.pop()
+    moved = slice(len(widths), None)
+    widths = _fitted(widths, columns[: len(widths)], terminal.width)
     head = [terminal.head(_line(titles, widths, columns, Terminal()))] if headers else []
-    body = [_line(cells, widths, columns, terminal) for cells in texts]
+    body = []
+    for cells in texts:
+        body.append(_line(cells, widths, columns, terminal))
+        body += _iter_lines_below(cells[moved], columns[moved], terminal)
     # Several cells of a row may have the same footnote, such as the reason for which all nodes vote down.
     footnotes = dict.fromkeys(_iter_footnotes(rows, columns, widths))
     below = chain.from_iterable(map(terminal.lines, footnotes))
     return [*head, *body, "", *below] if footnotes else head + body
+
+
+def _iter_lines_below(
+    cells: Sequence[str], columns: Sequence[Column[Any]], terminal: Terminal
+) -> Iterator[str]:
+    for cell, column in zip(cells, columns, strict=True):
+        if cell != "-":
+            yield from map(terminal.paint, terminal.lines(f"  {column.label_below}{cell}"))
 
 
 def _iter_footnotes[T](rows: Sequence[T], columns: Sequence[Column[T]], widths: Sequence[int]) -> Iterator[str]:

@@ -10,14 +10,15 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Compute, Reply, Request
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_count
+from node.api.v1.event_filters import read_patterns
 from node.api.v1.event_rows import event_rows
-from node.api.v1.events import entry_row, read_patterns
+from node.api.v1.events import entry_row
 from node.dashboard.layout import page, render_page
 from node.dashboard.sentences import ActivityLine, entry_lines, is_routine
 from node.dashboard.undo_offers import offers_undo
 from node.state.changes.older_events import iter_kept_events
-from node.state.notification import OBSERVATIONS
-from node.state.state import Event, State, event_matches
+from node.state.notification import OBSERVATIONS, event_matches
+from node.state.state import Event, State
 from node.state.texts.sentences import describe_event
 from node.state.zone_view import find_readable_entry
 from node.util.cancellation import until_cancelled

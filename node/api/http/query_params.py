@@ -16,6 +16,7 @@ from node.api.http.names import read_name, read_pattern
 from node.api.http.problem_details import Problem, outcome_problem
 from node.api.http.routes import LIMIT_MAX
 from node.api.http.spec_rows import SPEC_IN_ROW
+from node.api_types.times import parse_time
 from node.util.field_types import parse_typed_duration_s
 from node.util.fields import keys_of
 from node.util.text import PATTERN_CHARACTERS_MAX, Glob, is_whole_number
@@ -24,6 +25,7 @@ from node.zone.zone import sort_names
 from raft.proposal import Committed
 
 INDEX_MAX = 2**63 - 1
+TIME = {"type": "string", "format": "date-time"}
 
 
 def read_limit(request: Request, default: int = 100) -> int:
@@ -56,6 +58,23 @@ def read_duration_s(text: str) -> float:
         return parse_typed_duration_s(text)
     except ValueError as error:
         raise Problem("bad_request", str(error)) from None
+
+
+def read_period(request: Request) -> tuple[int, int]:
+    """Read ``since`` and ``until`` in ms since 1970. Raises ``Problem``."""
+    since_ms = _read_time(request, "since", 0)
+    until_ms = _read_time(request, "until", 2**63)
+    if request.query.get("since") and since_ms > until_ms:
+        raise Problem("bad_request", "since is later than until", "swap the two times")
+    return since_ms, until_ms
+
+
+def _read_time(request: Request, key: str, default_ms: int) -> int:
+    text = request.query.get(key)
+    at_ms = parse_time(text) if text else default_ms
+    if at_ms is None:
+        raise Problem("bad_request", f"{key}={text} is not a time, such as 2026-11-22T14:00:00Z")
+    return at_ms
 
 
 FRESH_TIMEOUT_S = 5.0

@@ -20,9 +20,10 @@ from node.api.http.http_types import (
 from node.api.http.json_encoding import as_dict
 from node.api.http.names import read_name, read_type
 from node.api.http.problem_details import Problem
-from node.api.http.query_params import read_limit
+from node.api.http.query_params import TIME, read_limit, read_period
 from node.api.http.routes import LIMIT, Route
 from node.api.v1.classes import read_client
+from node.api.v1.event_filters import SERVICE, ZONE, read_kinds, read_service, read_zone, require_service
 from node.api.v1.event_rows import event_rows
 from node.api.waiting.caches import seconds_of_longer_ttl
 from node.api_types.builders.entry_details import UnknownEntry, entry_details
@@ -34,11 +35,12 @@ from node.health.service import canonical_address
 from node.state.apply.classes import iter_class_rrsets
 from node.state.changes.older_events import iter_kept_events
 from node.state.explanation_types import Line
+from node.state.notification import event_matches
 from node.state.service_explanation import explain_address
-from node.state.state import Event, State, event_matches, has_gap, iter_events_after, oldest_event_number
+from node.state.state import Event, State, has_gap, iter_events_after, oldest_event_number
 from node.util.cancellation import until_cancelled
-from node.util.text import Glob, format_further_wait, is_whole_number
-from node.zone.name import Name, to_text
+from node.util.text import format_further_wait, is_whole_number
+from node.zone.name import Name
 from node.zone.rrset import RRset
 
 
@@ -107,8 +109,6 @@ def _read_question(request: Request) -> tuple[Name, int]:
     return read_name(text), read_type(request.query.get("type", "A"))
 
 
-PATTERNS_MAX = 20
-PATTERNS_CHARACTERS_MAX = 1_000
 _CURSOR = {"type": "string", "pattern": "^[0-9]{1,18}(\\.[0-9]{1,18})?$"}
 
 
@@ -121,11 +121,11 @@ _CURSOR = {"type": "string", "pattern": "^[0-9]{1,18}(\\.[0-9]{1,18})?$"}
         Parameter(
             "kind",
             {"type": "string", "maxLength": 1000, "examples": ["verdict.*"]},
-            "separated by commas, with * and ?",
+            "kinds or names of notifications, separated by commas, with * and ?",
         ),
-        Parameter(
-            "service", {"type": "string", "examples": ["www.example.org"]}, "events of this service only"
-        ),
+        SERVICE,
+        ZONE,
+        Parameter("until", TIME, "time of the newest event"),
         LIMIT,
         Parameter(
             "after",
@@ -140,11 +140,14 @@ def list_events(context: ApiContext, request: Request) -> Reply:
     """List events, or stream them as server-sent events."""
     state = context.state()
     limit = read_limit(request)
-    patterns = read_patterns(request.query.get("kind", ""))
-    service = to_text(read_name(request.query["service"])) if "service" in request.query else None
+    patterns = read_kinds(request)
+    service = read_service(request)
+    zone = read_zone(state, request)
+    _, until_ms = read_period(request)
 
     def is_wanted(event: Event) -> bool:
-        return event_matches(event, patterns) and (service is None or event.data.get("service") == service)
+        is_in_scope = service in (None, event.data.get("service")) and zone in (None, event.zone)
+        return is_in_scope and event.at_ms <= until_ms and event_matches(event, patterns)
 
     is_stream = "text/event-stream" in request.headers.get("accept", "")
     if "before" in request.query and (is_stream or "after" in request.query):
@@ -158,6 +161,8 @@ def list_events(context: ApiContext, request: Request) -> Reply:
         return EventStream(index, number, may_read, context.state, is_wanted, request.holder, zones)
     if "after" in request.query:
         return _page_after(state, request.query["after"], is_wanted, limit)
+    # A client that follows the events may wait for a service that does not exist yet, so only this form checks it.
+    require_service(state, service)
     return _newest_page(state, request.query.get("before"), is_wanted, limit)
 
 
@@ -210,14 +215,6 @@ def entry_row(context: ApiContext, state: State, index: int) -> LogEntry:
         records=details.records,
         notes=details.notes,
     )
-
-
-def read_patterns(text: str) -> list[Glob]:
-    """Read patterns such as ``verdict.*,push.failed``. Raises ``Problem``."""
-    patterns = [part.strip() for part in text.split(",") if part.strip()]
-    if len(patterns) > PATTERNS_MAX or len(text) > PATTERNS_CHARACTERS_MAX:
-        raise Problem("bad_request", f"kind can have at most {PATTERNS_MAX} patterns")
-    return [Glob(pattern) for pattern in patterns]
 
 
 def _read_cursor(text: str) -> tuple[int, int | None]:

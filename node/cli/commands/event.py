@@ -2,7 +2,7 @@
 
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from datetime import datetime
 from itertools import islice
@@ -16,8 +16,9 @@ from node.cli import service_view, times
 from node.cli.decoding import decode
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Group
-from node.cli.options import LogIndex, client_options, complete_services
-from node.cli.output import Column, Printer, field_column, write_stderr
+from node.cli.options import LogIndex, client_options, complete_services, complete_zones
+from node.cli.output import Column, Printer, field_column, wrapped_column, write_stderr
+from node.cli.period import read_period, since_option, until_option
 from node.cli.session import Session
 from node.cli.times import clock
 from node.cli.writes import change_line
@@ -56,8 +57,8 @@ def _head(entry: LogEntry) -> list[str]:
 def _columns() -> tuple[Column[EventRow], ...]:
     return (
         field_column("KIND", lambda row: row.kind),
-        field_column("SUBJECT", lambda row: row.subject),
-        field_column("TEXT", lambda row: row.text, flexible=True),
+        wrapped_column("SUBJECT", lambda row: row.subject),
+        wrapped_column("TEXT", lambda row: row.text),
     )
 
 
@@ -69,9 +70,12 @@ RETRY_S = 1.0
 """Seconds between attempts while no node answers."""
 
 
-_KIND = click.option("--kind", metavar="PATTERN", help="Event kinds, such as verdict.*,push.failed (all).")
+_KIND = click.option("--kind", metavar="PATTERN", help="Event kinds, such as endpoint.down,push.* (all).")
 _SERVICE = click.option(
     "--service", metavar="FQDN", shell_complete=complete_services, help="Only events of this service."
+)
+_ZONE = click.option(
+    "--zone", metavar="ZONE", shell_complete=complete_zones, help="Only events of this zone and its services."
 )
 
 
@@ -85,26 +89,39 @@ def event() -> None:
 
 @event.command("list", example="qdns events --follow -o jsonl | jq 'select(.kind == \"verdict.changed\")'")
 @click.option("--follow", is_flag=True, help="Keep showing new events.")
-@click.option("--since", metavar="TIME", help="Start time: 10m, 2h or 2026-11-22T14:00:00Z.")
+@since_option
+@until_option
 @_KIND
 @_SERVICE
+@_ZONE
 @click.option("-n", "--limit", type=click.IntRange(0), help="Maximum number of events (50; with --since, all).")
 @client_options
 def list_events(
-    session: Session, follow: bool, since: str | None, kind: str | None, service: str | None, limit: int | None
+    session: Session,
+    follow: bool,
+    since: str | None,
+    until: str | None,
+    service: str | None,
+    limit: int | None,
+    **filters: str | None,
 ) -> None:
     """List recent events.
 
     The votes of individual nodes are listed only with -v or --kind.
     """
-    earliest = _read_time(since, "qdns event list --since 10m")
-    with_votes = bool(kind) or session.settings.verbose or not session.out.is_for_people
+    if follow and until:
+        raise usage("--follow cannot be combined with --until", "use only one of them")
+    period = read_period(since, until, "qdns event list")
+    earliest = period.since
+    with_votes = bool(filters["kind"]) or session.settings.verbose or not session.out.is_for_people
     matches = _filter(earliest, service, with_votes=with_votes)
     if limit is None:
         limit = sys.maxsize if since else LIMIT
 
     # --follow continues after the last event of this response, so it needs those of other services, too.
-    params = _params(limit=LIMIT_MAX, kind=kind, service=None if follow else service)
+    params = _params(
+        limit=LIMIT_MAX, **filters, until=period.params.get("until"), service=None if follow else service
+    )
     answer = session.client.request("GET", "/v1/events", params=params)
     newest = decode(EventPage, answer.value)
     matching = filter(matches, _iter_backwards(session, newest, params, earliest))
@@ -113,7 +130,7 @@ def list_events(
     if earliest and newest.complete_since and earliest < times.parse(newest.complete_since):
         write_stderr(f"note: some events before {clock(newest.complete_since)} are no longer kept")
     if follow:
-        _follow(session, _last_position(newest.items) or str(answer.index), answer.index, kind, matches)
+        _follow(session, _last_position(newest.items) or str(answer.index), answer.index, filters, matches)
     elif next(matching, None) is not None:
         write_stderr("note: there are earlier events; raise --limit, or use --since without it")
 
@@ -137,11 +154,12 @@ def _is_since(row: EventRow, earliest: datetime | None) -> bool:
 @event.command("follow", example="qdns event follow --service www.example.org")
 @_KIND
 @_SERVICE
+@_ZONE
 @client_options
 @click.pass_context
-def follow_events(ctx: click.Context, _session: Session, kind: str | None, service: str | None) -> None:
+def follow_events(ctx: click.Context, /, _session: Session, **filters: str | None) -> None:
     """Show new events as they happen."""
-    ctx.invoke(list_events, follow=True, since=None, kind=kind, service=service, limit=FOLLOWED_LIMIT)
+    ctx.invoke(list_events, follow=True, since=None, until=None, limit=FOLLOWED_LIMIT, **filters)
 
 
 @event.command("show", example="qdns event show 48190")
@@ -166,8 +184,8 @@ _AUDIT_LINES_MAX = 10
 @click.option("--name", metavar="NAME", help="Changes at or below this name, or of this push target or token.")
 @click.option("--actor", metavar="NAME", help="Changes by this token or user.")
 @_KIND
-@click.option("--since", metavar="TIME", help="Start time: 10m, 2h or 2026-11-22T14:00:00Z.")
-@click.option("--until", metavar="TIME", help="End time.")
+@since_option
+@until_option
 @click.option(
     "-n",
     "--limit",
@@ -192,7 +210,7 @@ def list_audit(
         raise usage("--all cannot be combined with --limit", "use only one of them")
     if limit is None:
         limit = sys.maxsize if is_all or since else AUDIT_LIMIT
-    params = _params(**filters, since=_audit_time(since), until=_audit_time(until))
+    params = _params(**filters, **read_period(since, until, "qdns event audit").params)
 
     entries: list[AuditEntryRow] = []
     after: str | None = None
@@ -224,18 +242,6 @@ def _write_audit(out: Printer, entries: list[AuditEntryRow]) -> None:
             out.line(f"  {text}")
         if len(lines) > _AUDIT_LINES_MAX:
             out.line(f"  and {len(lines) - _AUDIT_LINES_MAX} more")
-
-
-def _audit_time(text: str | None) -> str | None:
-    moment = _read_time(text, "qdns event audit --since 2h")
-    return moment.isoformat() if moment else None
-
-
-def _read_time(text: str | None, example: str) -> datetime | None:
-    try:
-        return times.since(text) if text else None
-    except ValueError:
-        raise usage(f"{text!r} is not a time; write it like 10m, 2h or 2026-11-22T14:00:00Z", example) from None
 
 
 def _audit_lines(entry: AuditEntryRow) -> list[str]:
@@ -279,14 +285,18 @@ def _last_position(events: list[EventRow]) -> str | None:
 
 
 def _follow(
-    session: Session, cursor: str, index: int, kind: str | None, matches: Callable[[EventRow], bool]
+    session: Session,
+    cursor: str,
+    index: int,
+    filters: Mapping[str, str | None],
+    matches: Callable[[EventRow], bool],
 ) -> None:
     """Print new events with long polling. Any node can continue after the last event."""
     # The node waits for half of our timeout, so that an empty response still arrives in time.
     wait_ms = int(session.timeout_s * 500)
     while True:
         session.out.flush()
-        params = _params(after=cursor, limit=LIMIT_MAX, kind=kind, index=index, wait=f"{wait_ms}ms")
+        params = _params(after=cursor, limit=LIMIT_MAX, **filters, index=index, wait=f"{wait_ms}ms")
         answer = _request_until_answered(session, params)
         page = decode(EventPage, answer.value)
         if page.gap and session.out.is_for_people:

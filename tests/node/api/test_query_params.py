@@ -177,8 +177,9 @@ def test_long_patterns(api: Api, path: str) -> None:
 )
 def test_patterns_are_not_cached(api: Api, path: str) -> None:
     """Whoever asks by ever new patterns fills no cache of the process with them."""
+    status = 400 if path.startswith("/v1/events") else 200  # the pattern has matched no kind
     before = fnmatch._compile_pattern.cache_info().misses  # type: ignore[attr-defined]
-    assert api.get(path % f"*never-asked-before-{len(path)}*").status_code == 200
+    assert api.get(path % f"*never-asked-before-{len(path)}*").status_code == status
     assert fnmatch._compile_pattern.cache_info().misses == before  # type: ignore[attr-defined]
 
 

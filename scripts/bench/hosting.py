@@ -13,7 +13,9 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from itertools import batched
+from functools import partial
+from itertools import batched, groupby
+from operator import attrgetter
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -22,7 +24,9 @@ import requests
 from node.cli.commands.plan import encode_request
 from node.cli.plan_inputs import load_inputs
 from scripts.bench.support.process_usage import processor_s
+from tests.support.ports import free_port
 from tests.support.process import Process
+from tests.support.wait import wait_until
 
 SIZES = (40, 400, 4_000)
 _CONFIG = '[dns]\nlisten = "127.0.0.1:{port}"\nudp_workers = 1\n[encryption]\nsecret = "file:{folder}/secret"\n'
@@ -81,6 +85,7 @@ class Task(NamedTuple):
     request: Callable[[Hoster, list[str]], object]
     zones_max: int | None = None
     """The most customers that fit into one change, rounded down to one significant digit."""
+    needs_outages: bool = False
 
 
 def _each(template: str, patterns: list[str]) -> list[str]:
@@ -111,6 +116,23 @@ def _selector_task(
     )
 
 
+def _history_task(title: str, line: str, path: str, cursor: tuple[str, str]) -> Task:
+    """``cursor`` has the key of a page that leads to another one, and the parameter that takes its value."""
+
+    def read_pages(hoster: Hoster, _zones: list[str]) -> None:
+        key, parameter = cursor
+        page = hoster.call("GET", f"{path}&limit=1000")
+        while page.get(key):
+            page = hoster.call("GET", f"{path}&limit=1000&{parameter}={page[key]}")
+
+    return Task(title, lambda _zones: line, read_pages, needs_outages=True)
+
+
+_FORWARD = ("next", "after")
+_BACKWARD = ("previous", "before")
+_FIRST = "c0000.example"
+_START = "2020-01-01T00:00:00Z"
+_END = "2100-01-01T00:00:00Z"
 _REPLACE = {"type": "A", "data": _OLD, "new_data": _NEW}
 _CAA = {"name": "@", "type": "CAA"}
 TASKS = (
@@ -179,6 +201,30 @@ TASKS = (
         {"action": "delete"},
     ),
     _selector_task("dnssec sign", "dnssec sign {} -y", "{}", "POST /v1/dnssec", "zones", {}, zones_max=80),
+    _history_task(
+        "past: service history",
+        f"service history --since {_START} -o csv",
+        f"/v1/outages?since={_START}",
+        _FORWARD,
+    ),
+    _history_task(
+        "past: service history --zone",
+        f"service history --zone {_FIRST}",
+        f"/v1/outages?zone={_FIRST}",
+        _FORWARD,
+    ),
+    _history_task(
+        "past: event list --zone",
+        f"event list --zone {_FIRST} --since {_START}",
+        f"/v1/events?zone={_FIRST}",
+        _BACKWARD,
+    ),
+    _history_task(
+        "past: event list --kind --until",
+        f"event list --kind endpoint.down --since {_START} --until {_END}",
+        f"/v1/events?kind=endpoint.down&until={_END}",
+        _BACKWARD,
+    ),
 )
 """In this order, each finds something to change."""
 
@@ -241,8 +287,11 @@ def run(arguments: argparse.Namespace) -> int:
                 for task in iter_repository_tasks(hoster, Path(home), way):
                     if arguments.only in task.title:
                         time_task(hoster, task, way, count)
-                for task in tasks:
-                    time_task(hoster, task, way, count)
+                for needs_outages, group in groupby(tasks, attrgetter("needs_outages")):
+                    if needs_outages:
+                        add_outages(hoster, count)
+                    for task in group:
+                        time_task(hoster, task, way, count)
     return 0
 
 
@@ -250,6 +299,22 @@ def add_customers(hoster: Hoster, count: int) -> None:
     for numbers in batched(range(count), 100, strict=False):
         operations = [operation for number in numbers for operation in _customer_operations(number)]
         hoster.call("POST", "/v1/batch", {"operations": operations})
+
+
+def add_outages(hoster: Hoster, count: int) -> None:
+    """Give each customer a service that fails, and is deleted again, so that no probes disturb the figures."""
+    body = {"healthcheck": f"tcp://{{}}:{free_port()}", "endpoints": [{"address": "127.0.0.1"}], "fall": 1}
+    for numbers in batched(range(count), 200, strict=False):
+        paths = [f"/v1/services/shop.c{number:04}.example" for number in numbers]
+        puts = [{"method": "PUT", "path": path, "body": body} for path in paths]
+        hoster.call("POST", "/v1/batch", {"operations": puts})
+        for path in paths:
+            wait_until(partial(_is_down, hoster, path), f"{path} is down")
+        hoster.call("POST", "/v1/batch", {"operations": [{"method": "DELETE", "path": path} for path in paths]})
+
+
+def _is_down(hoster: Hoster, path: str) -> bool:
+    return bool(hoster.call("GET", path)["endpoints"][0]["verdict"] == "down")
 
 
 def _customer_operations(number: int) -> list[Json]:

@@ -1,5 +1,7 @@
 """Undo is offered where it works, and Activity says what it did."""
 
+from itertools import permutations
+
 import pytest
 
 from node.dashboard import undo_offers
@@ -71,15 +73,16 @@ def test_message_of_an_undo_offers_no_undo(api: Api) -> None:
     assert f'"/undo/{api.cluster.state.index}"' in api.get("/activity").text
 
 
-@pytest.mark.parametrize("order", [(0, 1), (1, 0)])
-def test_records_that_were_deleted_one_by_one_come_back_in_any_order(api: Api, order: tuple[int, int]) -> None:
-    records = ["10 a.example.net.", "20 b.example.net."]
+@pytest.mark.parametrize("order", list(permutations(range(3))))
+def test_records_that_were_deleted_one_by_one_come_back_in_any_order(api: Api, order: tuple[int, ...]) -> None:
+    records = ["10 a.example.net.", "20 b.example.net.", "30 c.example.net."]
     api.put(MX, json={"rdatas": records, "ttl": 77, "comment": "mail"})
     before = api.get(MX).json()
     deletions = [api.call("PATCH", MX, json={"remove": [record]}).json()["index"] for record in records]
     assert send(api, f"/undo/{deletions[order[0]]}").status_code == 303
     assert api.get(MX).json()["rdatas"] == [records[order[0]]]
-    send(api, f"/undo/{deletions[order[1]]}")
+    for position in order[1:]:
+        send(api, f"/undo/{deletions[position]}")
     assert api.get(MX).json() | {"index": 0} == before | {"index": 0}
 
 
@@ -88,6 +91,27 @@ def test_deleted_record_does_not_join_its_replacement(api: Api) -> None:
     deletion = api.call("DELETE", RECORD).json()["index"]
     put_record(api, "192.0.2.2")
     assert api.call("POST", f"/v1/audit/{deletion}/undo", json={}).status_code == 409
+
+
+@pytest.mark.safety
+def test_undo_of_another_type_does_not_let_a_replaced_address_return(api: Api) -> None:
+    other = api.put(RECORD.removesuffix("A") + "TXT", json={"rdatas": ['"a"']}).json()["index"]
+    put_record(api, "192.0.2.1")
+    deletion = api.call("DELETE", RECORD).json()["index"]
+    put_record(api, "192.0.2.2")
+    send(api, f"/undo/{other}")
+    send(api, f"/undo/{deletion}")
+    assert api.get(RECORD).json()["rdatas"] == ["192.0.2.2"]
+
+
+def test_records_that_never_stood_together_are_not_joined(api: Api) -> None:
+    deletions = []
+    for address in ("192.0.2.1", "192.0.2.2"):
+        put_record(api, address)
+        deletions.append(api.call("DELETE", RECORD).json()["index"])
+    for deletion in deletions:
+        send(api, f"/undo/{deletion}")
+    assert api.get(RECORD).json()["rdatas"] == ["192.0.2.1"]
 
 
 @pytest.mark.parametrize(

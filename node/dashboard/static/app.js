@@ -253,7 +253,10 @@ let failingSince = 0;
 function isInUse(region) {
   const selection = getSelection();
   if (!selection.isCollapsed && region.contains(selection.anchorNode)) return true;
-  if (region.querySelector("dialog[open], [data-refused], [data-edited], .editing, .select :checked")) return true;
+  if (region.querySelector("dialog[open], .editing, .select :checked")) return true;
+  // A form that was closed or hidden must not stop the updates for ever.
+  const forms = all("form[data-refused], form[data-edited]").filter((form) => form.checkVisibility());
+  if (forms.some((form) => region.contains(form) || form.contains(region))) return true;
   if (all(".unsaved", region).some((note) => Date.now() - note.dataset.shownAt < UNSAVED_MS)) return true;
   const focused = document.activeElement;
   return region.contains(focused) && (focused.matches("input, select, textarea") || !selectorOf(focused));

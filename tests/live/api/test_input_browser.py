@@ -176,6 +176,34 @@ def test_edited_form_stays_when_its_node_stops() -> None:
         assert user.read(case.typed) == case.typed
 
 
+def test_update_does_not_reset_a_choice() -> None:
+    case = FORMS["transfer leadership"]
+    with form_user(case) as user:
+        user.open(case)
+        user.fill({"node": "ns3"})
+        user.nodes.stop("ns1")
+        user.nodes.start("ns1")
+        user.send(user.control(case.button))
+        user.field("reason").focus()
+        user.page.evaluate("document.title = 'until the next update'")
+        user.page.wait_for_function("() => document.title.startsWith('Nodes')")
+        assert user.read({"node": ""}) == {"node": "ns3"}
+
+
+def test_hidden_form_does_not_stop_updates() -> None:
+    case = FORMS["set TTL of records"]
+    with form_user(case) as user:
+        user.open(case)
+        user.fill(case.typed)
+        user.control("Select mail A").uncheck()
+        user.page.locator("h1").click()
+        colleague = user.colleague()
+        colleague.open(FORMS["add record"])
+        colleague.fill(FORMS["add record"].typed)
+        colleague.finish(FORMS["add record"])
+        user.page.get_by_text("192.0.2.80").wait_for()
+
+
 @pytest.mark.parametrize("gesture", ["tap", "key"])
 def test_second_tap_or_key_does_not_end_a_drain(gesture: str) -> None:
     case = FORMS["drain"]

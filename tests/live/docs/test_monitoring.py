@@ -19,7 +19,8 @@ PAGE = ROOT / "docs" / "reference" / "events.md"
 
 def test_events(shell: Shell) -> None:
     """The latest change of a service's addresses is explained by its index."""
-    (script,) = blocks(PAGE, "sh", heading="Events")
+    script, outages = blocks(PAGE, "sh", heading="Events")
+    assert "start,end,duration,service" in shell(outages)
     assert "www.demo.test" in shell(script)
     shell("curl -sf -X POST http://127.0.0.11:8778/fail")
     published = "qdns event list --service www.demo.test --kind service.records_changed --json"

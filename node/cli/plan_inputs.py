@@ -40,6 +40,15 @@ def _iter_entries(folder: Path) -> Iterator[Path]:
         raise ConfigFailure(f"error: cannot read {folder}: {os_reason(error)}") from None
 
 
+def _iter_files_below(folder: Path, visited: set[Path]) -> Iterator[Path]:
+    """Yield the files of the subfolders at any depth. ``visited`` ends a circle of links."""
+    visited.add(folder.resolve())
+    for inner in _iter_entries(folder):
+        if is_dir(inner) and inner.resolve() not in visited:
+            yield from _list_folder(inner)
+            yield from _iter_files_below(inner, visited)
+
+
 def _list_files(paths: Sequence[Path], *, prune: bool) -> list[Path]:
     """Return each file once, in the order of the arguments."""
     files: list[Path] = []
@@ -53,7 +62,7 @@ def _list_files(paths: Sequence[Path], *, prune: bool) -> list[Path]:
             raise ConfigFailure(f"error: the folder {path} has no file *.toml")
         files += own
         if prune:
-            left_out += (file for inner in _iter_entries(path) if is_dir(inner) for file in _list_folder(inner))
+            left_out += _iter_files_below(path, visited=set())
     by_target = {file.resolve(): file for file in files}
     for file in left_out:
         if file.resolve() not in by_target:

@@ -123,6 +123,8 @@ class ConfigDraft(Findings):
         """Directory where relative paths start."""
         self.base_of: Callable[[KeyPath], Path] = lambda _path: base
         """Returns that directory for a table, which may come from one of several files."""
+        self.file_of: Callable[[KeyPath], str] = lambda _path: ""
+        """Returns the name of the file that has a table."""
         self.is_for_plan = False
         """Whether a running cluster will supply the name servers and the secret for signing."""
         self.zone_directories: dict[KeyPath, Path] = {}

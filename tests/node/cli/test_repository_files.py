@@ -112,6 +112,15 @@ def test_unusable_input_changes_nothing(cluster: FakeCluster, run_commands: RunC
     assert cluster.state.index == index
 
 
+def test_prune_keeps_what_a_deeper_folder_defines(cluster: FakeCluster, run_commands: RunCommands) -> None:
+    write("dns/one.toml", zone("one.test", SERVERS))
+    write("dns/customers/e/example.org.toml", zone("example.org"))
+    Path("dns/customers/all").symlink_to("..")
+    (result,) = run_commands("apply -f dns --prune --yes --accept-loss")
+    assert "dns/customers/e/example.org.toml is in a subfolder" in result.err
+    assert ZONE in cluster.state.zones
+
+
 def test_exported_zone_among_other_files_is_still_only_a_part(
     cluster: FakeCluster, run_commands: RunCommands
 ) -> None:
@@ -205,6 +214,18 @@ def test_default_name_servers_may_come_from_a_later_file(
     write("dns/z.toml", zone("hoster.test", SERVERS) + '[settings]\nnameservers_from = "hoster.test"\n')
     run_commands("apply -f dns")
     assert servers_of(cluster, "one.test") == ["ns1.example.net"]
+
+
+@pytest.mark.parametrize("name", ["a", "z"])
+def test_zone_keeps_its_name_servers_whatever_its_file_is_called(
+    cluster: FakeCluster, run_commands: RunCommands, name: str
+) -> None:
+    Api(cluster).put("/v1/zones/one.test", json={"nameservers": ["ns.own.example"]})
+    write("dns/hoster.toml", zone("hoster.test", SERVERS) + '[settings]\nnameservers_from = "hoster.test"\n')
+    write(f"dns/{name}.toml", zone("one.test") + zone("two.test"))
+    run_commands("apply -f dns")
+    assert servers_of(cluster, "one.test") == ["ns.own.example"]
+    assert servers_of(cluster, "two.test") == ["ns1.example.net"]
 
 
 def test_zone_without_any_name_servers_is_refused(cluster: FakeCluster, run_commands: RunCommands) -> None:

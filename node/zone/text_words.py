@@ -13,9 +13,10 @@ _TERM_START = rb"[-+~?]?(?:[a-z]+[46]?:)?"
 @lru_cache(maxsize=16)  # one word is searched in all records
 def _word_pattern(word: bytes) -> re.Pattern[bytes]:
     # An address with a shorter prefix is a network, and so another word. A final dot does not change a name.
+    # These endings go with the old word: after another, they could make "192.0.2.0/24/32" or "ip6:2001:db8::1/32".
     same_meaning = rb"(?:/128|\.)?" if word.count(b":") > 1 else rb"(?:/32|\.)?"
     start = rb"(?<![^%b])(%b)" % (_SEPARATORS, _TERM_START)
-    end = rb"(?=%b(?![^%b]))" % (same_meaning, _SEPARATORS)
+    end = rb"%b(?![^%b])" % (same_meaning, _SEPARATORS)
     return re.compile(start + re.escape(word) + end, re.IGNORECASE)
 
 

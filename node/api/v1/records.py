@@ -75,8 +75,11 @@ def plan_records(state: State, body: RecordsBody, identity: Identity | None = No
         return DataChange(old, new)
 
     def why_skipped(apex: Name, rrset: RRset) -> str | None:
+        # Without any right to write records, all would be skipped, and "no changes" would pass for success.
+        if identity is None or not identity.has_scope("records:write"):
+            return None
         need = Need("records:write", apex, rrset.name, rrset.type)
-        if identity is None or zones.get(apex, True) or allows(identity.scopes, need):
+        if zones.get(apex, True) or allows(identity.scopes, need):
             return None
         return f"you lack the scope {need}"
 

@@ -13,7 +13,8 @@ from node.state.model.zone_settings import zone_settings
 from node.zone.name import format_name, from_text
 from node.zone.rrset import A
 from tests.support.api.customers import MAIL, add_customers, records
-from tests.support.api.fake_cluster import FakeCluster
+from tests.support.api.fake_cluster import Api, FakeCluster
+from tests.support.api.tokens import ADMIN, SECRET, bearer, body
 from tests.support.cli.results import Qdns, RunCommands
 
 ZONES = ("a.shop", "b.shop", "c.blog")
@@ -297,3 +298,14 @@ def test_doctor_begins_with_the_zones_of_name_servers(
     checked = dict.fromkeys(row["subject"] for row in rows if row["subject"].startswith("zone "))
     assert list(checked) == ["zone example.org", "zone b.shop"]
     assert "2 of 4 zones were left out" in result.out
+
+
+@pytest.mark.parametrize("scope", ["read", "endpoints:operate zone=a.shop"])
+def test_pattern_is_forbidden_without_any_right_to_records(
+    run_commands: RunCommands, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, scope: str
+) -> None:
+    Api(cluster).put("/v1/tokens/admin", json=body("admin", secret=ADMIN))
+    Api(cluster).put("/v1/tokens/ci", json=body(scope), headers=bearer(ADMIN)).raise_for_status()
+    monkeypatch.setenv("QDNS_TOKEN", SECRET)
+    (result,) = run_commands(f"record replace A {MAIL} 198.51.100.26 --zone *.shop -y")
+    assert result.code == ExitCode.FORBIDDEN

@@ -69,9 +69,11 @@ def _scopes_of(word: str, zones: Sequence[str]) -> tuple[str, ...]:
 def role_picker(context: ApiContext, request: Request, present: Sequence[str], *, is_token: bool) -> RolePicker:
     """Return the roles and zones that the client can give, with the ``present`` scopes chosen."""
     own = request.identity.scopes
-    chosen = role_of(present or ("read",))
+    state = context.state()
+    # The first user or token of a cluster must be an administrator.
+    chosen = role_of(present or ("read" if state.users or state.tokens or context.file.tokens else "admin",))
     # A chosen zone may have been deleted. It stays in the form, so that saving does not drop it unseen.
-    zones = sorted({*sorted(map(format_name, context.state().zones))[:ZONES_MAX], *chosen.zones})
+    zones = sorted({*sorted(map(format_name, state.zones))[:ZONES_MAX], *chosen.zones})
     options = [
         (word, title, text)
         for word, (title, text) in ROLES.items()

@@ -8,6 +8,7 @@ import pytest
 from node.monitoring.context import FileSettings, Token
 from node.state.apply.users import USER
 from node.state.model.command_types import PutUser
+from tests.support.api import users
 from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.state.restore import restore
 
@@ -30,8 +31,8 @@ def send(api: Api, **changes: str) -> httpx.Response:
 def test_link_works_once(api: Api) -> None:
     assert api.get("/setup").status_code == 200
     cookie = send(api).headers["Set-Cookie"].partition(";")[0]
-    users = api.get("/v1/users", headers={"Cookie": cookie}).json()["items"]
-    assert [(user["name"], user["scopes"]) for user in users] == [("alice", ["admin"])]
+    listed = api.get("/v1/users", headers={"Cookie": cookie}).json()["items"]
+    assert [(user["name"], user["scopes"]) for user in listed] == [("alice", ["admin"])]
     assert api.call("POST", "/login", data={"user": "alice", "password": PASSWORD}).status_code == 303
     assert CODE not in repr(api.cluster.entries)
     assert api.get("/setup").status_code == 410
@@ -93,3 +94,12 @@ def test_mistake_does_not_use_link_up(api: Api, field: str, value: str) -> None:
     assert PASSWORD not in page.text
     assert f'name="{field}" aria-invalid="true"' in page.text
     assert send(api).status_code == 303
+
+
+@pytest.mark.parametrize("path", ["/settings/users?add=1", "/settings/tokens?add=1"])
+def test_only_the_first_account_starts_as_an_administrator(cluster: FakeCluster, path: str) -> None:
+    api = Api(cluster)
+    assert 'value="admin" checked' in api.get(path).text
+    cluster.do(PutUser("alice", ("admin",), users.password_hash()))
+    page = api.get(path, headers={"Cookie": f"qdns_token={users.session_of(api)}"})
+    assert 'value="read" checked' in page.text

@@ -104,6 +104,12 @@ def test_login_leads_to_no_other_site(api: Api, alice: str, page: str) -> None:
     assert response.headers["location"] == "/"
 
 
+def test_question_for_the_password_shows_no_command(api: Api, alice: str) -> None:
+    page = users.send(api, alice, action="password", password="a new and long password", confirmation="wr0ng")
+    assert "Confirm your identity" in page.text
+    assert "the command for this page" not in page.text
+
+
 def test_new_password_ends_on_the_login_without_an_error(api: Api, alice: str) -> None:
     response = users.send(api, alice, action="password", password="a new and long password")
     assert "Max-Age=0" in response.headers["set-cookie"]

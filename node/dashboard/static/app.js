@@ -174,6 +174,8 @@ function send(form, submitter, url, body, regions) {
     const fileName = response.headers.get("Content-Disposition")?.match(/filename="(.+)"/)?.[1];
     if (fileName) {
       forgetInput([form]);
+      // Leave the form that asked for the password, once this request no longer blocks others.
+      setTimeout(() => load(location.href, "main"));
       return Object.assign(document.createElement("a"), { href: URL.createObjectURL(content), download: fileName }).click();
     }
     showResponse(form, submitter, response, parse(await content.text()), regions);

@@ -278,3 +278,24 @@ def test_backup_is_downloaded() -> None:
         with user.page.expect_download() as download:
             user.send(user.next_button())
         assert download.value.path().stat().st_size > 0
+        user.page.get_by_role("button", name=case.button).wait_for()
+        assert user.field("confirmation").count() == 0
+
+
+def test_back_after_a_wrong_password_leads_to_the_page() -> None:
+    case = FORMS["backup"]
+    with form_user(case) as user:
+        page = user.page
+        page.context.clear_cookies()
+        user.open(case)
+        page.get_by_label("Username").fill("alice")
+        page.get_by_label("Password").fill("wr0ng")
+        page.keyboard.press("Enter")
+        page.get_by_text("Wrong name or password.").wait_for()
+        settle(page)
+        log_in(page)
+        page.keyboard.press("Enter")
+        page.get_by_text("Served by ns1").wait_for()
+        page.go_back()
+        assert page.url == user.origin + case.path
+        assert len(user.sent) == 2

@@ -57,7 +57,7 @@ LIMITS = {
             "Length of a `$GENERATE` line, and of each record from it"
         ),
         "zone.files.zone_file:INCLUDE_DEPTH_MAX": "Levels of nested `$INCLUDE` files",
-        "config.parse:FILE_BYTES_MAX": "Size of `cluster.toml`",
+        "config.parse:FILE_BYTES_MAX": "Size of `cluster.toml`, or of all files of one `qdns apply`",
     },
     "Limits of services and health checks": {
         "health.service:ENDPOINTS_MAX": "Endpoints of one service, including the addresses of its host names",

@@ -98,7 +98,7 @@ def test_writes_have_dry_run_yes_and_reason() -> None:
         assert command.callback is not None
         source = inspect.getsource(inspect.unwrap(command.callback))
         is_write = any(f"client.{method}(" in source for method in ("write", "write_once", "create", "preview"))
-        is_write = is_write or " _preview(" in source  # the helper of plan and apply
+        is_write = is_write or "= preview(" in source  # the helper of plan and apply
         is_write = is_write or (path.split()[0] in KINDS and path.endswith((" create", " set", " delete")))
         if is_write and not {"--dry-run", "-y", "--yes", "--reason"} <= options_of(command).keys():
             lacking.add(path)

@@ -67,7 +67,7 @@ def read_form(context: ApiContext, request: Request) -> None:
         raise Problem("invalid", "")
     if not is_current:
         raise Problem("forbidden", f"Not saved. {_EXPIRED}", "try again")
-    if missing := [name for name in fields.get(RETYPE, ()) if not sent.get(name)]:
+    if missing := [name for name in request.form_lists.get(RETYPE, ()) if not sent.get(name)]:
         raise invalid_body([(f"/{name}", "enter this again, or cancel to start over") for name in missing])
 
 

@@ -1,7 +1,5 @@
 """The parameters that select events and outages. A misspelled one is an error, or it would pass for a quiet week."""
 
-from difflib import get_close_matches
-
 from node.api.http.http_types import Parameter, Request
 from node.api.http.names import named_zone, read_name
 from node.api.http.problem_details import Problem
@@ -36,6 +34,8 @@ def read_kinds(request: Request) -> list[Glob]:
     patterns = read_patterns(text)
     for part, pattern in zip(_split_patterns(text), patterns, strict=True):
         if not any(map(pattern.matches, STORED_NAMES)):
+            from difflib import get_close_matches  # noqa: PLC0415 - an idle node does not need it
+
             similar = get_close_matches(part, STORED_NAMES, cutoff=0)
             raise Problem(
                 "bad_request", f"no kind of stored event matches {part}", f"similar kinds: {', '.join(similar)}"

@@ -44,7 +44,7 @@ from node.util.cancellation import raise_if_cancelled, until_cancelled
 from node.util.field_types import DURATION_MS_MAX
 from node.zone.dnssec.key_algorithms import BY_NUMBER
 from node.zone.name import Name, format_name
-from node.zone.rrset import SOA
+from node.zone.rrset import CDNSKEY, CDS, DNSKEY, SOA
 
 DESIRED_BYTES_MAX = 32 * 1024 * 1024
 """The limit is enough for a file with 100,000 records. Its differences must fit into one log entry."""
@@ -180,6 +180,7 @@ def _plan_signing(context: ApiContext, request: Request, builder: PlanBuilder) -
             request.warnings.append(f"dnssec has no effect on {format_name(wanted.zone)}, which {difference}")
     if not unsigned:
         return
+    _require_no_keys(builder.desired, {wanted.zone for wanted in unsigned})
     sizes = _count_names(builder.state, builder.desired)
     hint = "apply the files before that zone first, without --prune, and go on in the same way"
     require_few_names({wanted.zone: sizes[wanted.zone] for wanted in unsigned}, hint)
@@ -187,6 +188,18 @@ def _plan_signing(context: ApiContext, request: Request, builder: PlanBuilder) -
         text = f"{wanted.algorithm}, {'NSEC3' if wanted.nsec3 else 'NSEC'}"
         builder.append(PlanDifference("added", "dnssec", format_name(wanted.zone), text))
         builder.steps.append(sign(context, wanted.zone, SignBody(wanted.nsec3, wanted.algorithm)))
+
+
+def _require_no_keys(desired: DesiredState, zones: set[Name]) -> None:
+    """Raise ``Problem`` if the file lists keys for one of these zones: the start of the signing would delete them."""
+    for zone in desired.zones:
+        if zone.zone in zones and any(
+            rrset.name == zone.zone and rrset.type in (DNSKEY, CDS, CDNSKEY) for rrset in zone.rrsets
+        ):
+            detail = (
+                f"{format_name(zone.zone)} has dnssec, but its records have keys, which signing would delete"
+            )
+            raise Problem("invalid", detail, "leave out either dnssec or the DNSKEY, CDS and CDNSKEY records")
 
 
 def _count_names(state: State, desired: DesiredState) -> dict[Name, int]:

@@ -166,6 +166,24 @@ def test_file_leaves_a_signed_zone_as_it_is(cluster: FakeCluster, run_commands: 
     assert ("already signed without NSEC3" in result.err) == ("nsec3" in key)
 
 
+def test_undo_says_that_the_zone_stays_signed(cluster: FakeCluster, run_commands: RunCommands) -> None:
+    write("before.toml", zone("one.test", SERVERS))
+    write("dns.toml", zone("one.test", SERVERS, "dnssec = true", "records = 'www 60 A 192.0.2.1'"))
+    run_commands("apply -f before.toml", "apply -f dns.toml")
+    (result,) = run_commands(f"undo {cluster.state.index} --yes")
+    assert "an undo does not change how a zone is signed" in result.out + result.err
+    assert ONE in cluster.state.signing
+
+
+def test_key_in_the_records_is_not_dropped_by_signing(cluster: FakeCluster, run_commands: RunCommands) -> None:
+    write(
+        "dns.toml", zone("one.test", SERVERS, "dnssec = true", f"records = '@ 60 DNSKEY 256 3 15 {'A' * 43}='")
+    )
+    (result,) = run_commands("apply -f dns.toml")
+    assert "its records have keys" in result.err
+    assert ONE not in cluster.state.zones
+
+
 def test_large_new_zone_is_signed_in_the_same_change(cluster: FakeCluster, run_commands: RunCommands) -> None:
     records = "\n".join(f"host{number} 60 A 192.0.2.1" for number in range(1_500))
     write("dns.toml", zone("one.test", SERVERS, "dnssec = true", f"records = '''\n{records}'''"))

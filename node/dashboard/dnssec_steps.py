@@ -67,7 +67,7 @@ def _end_of_wait(time_s: int) -> str:
 
 def _last_check(signing: ZoneSigning) -> str:
     if not signing.ds_s:
-        return "The parent zone has not been checked yet."
+        return "No check of the parent zone has succeeded yet."
     tags = ", ".join(map(str, signing.ds_tags))
     seen = f"a DS for key {tags}" if tags else "no DS for this cluster's key"
     return f"On {format_minute(signing.ds_s)}, the parent zone had {seen}."

@@ -133,6 +133,14 @@ def test_exported_zone_among_other_files_is_still_only_a_part(
     assert ZONE in cluster.state.zones
 
 
+def test_partial_file_gets_no_hint_to_delete_the_zone_of_the_name_servers(run_commands: RunCommands) -> None:
+    hoster = zone("hoster.test", 'nameservers = ["ns1.hoster.test"]', "records = 'ns1 60 A 192.0.2.53'")
+    write("all.toml", hoster + zone("one.test", 'nameservers = ["ns1.hoster.test"]'))
+    *_, planned = run_commands("apply -f all.toml", "export --folder dns", "plan -f dns/one.test.toml --prune")
+    assert "has only a part of the cluster" in planned.err
+    assert "--accept-loss" not in planned.err
+
+
 # --- signing --------------------------------------------------------------------------------------
 
 
@@ -323,6 +331,17 @@ def test_exported_zone_files_read_back(run_commands: RunCommands) -> None:
     assert "left out: second.test" in exported.err
     assert len(list(Path("zones").iterdir())) == 4
     assert compared.code == 0, compared.out + compared.err
+
+
+def test_import_takes_the_export_of_a_service_with_a_standby(
+    cluster: FakeCluster, run_commands: RunCommands
+) -> None:
+    Api(cluster).put(
+        "/v1/services/www.example.org",
+        json={"healthcheck": "none", "mode": "active-standby", "endpoints": ["192.0.2.10", "192.0.2.11"]},
+    )
+    _, imported = run_commands("zone export --folder zones", "import zones --dry-run")
+    assert imported.code == 0, imported.out + imported.err
 
 
 @pytest.mark.parametrize(("command", "suffix"), [("export", "toml"), ("zone export", "zone")])

@@ -104,6 +104,16 @@ def test_undo_of_another_type_does_not_let_a_replaced_address_return(api: Api) -
     assert api.get(RECORD).json()["rdatas"] == ["192.0.2.2"]
 
 
+@pytest.mark.safety
+def test_address_does_not_join_the_one_that_it_replaced(api: Api) -> None:
+    put_record(api, "192.0.2.1")
+    replacement = put_record(api, "192.0.2.2")
+    deletion = api.call("DELETE", RECORD).json()["index"]
+    for index in (deletion, replacement, deletion):
+        send(api, f"/undo/{index}")
+    assert api.get(RECORD).json()["rdatas"] == ["192.0.2.1"]
+
+
 def test_records_that_never_stood_together_are_not_joined(api: Api) -> None:
     deletions = []
     for address in ("192.0.2.1", "192.0.2.2"):

@@ -206,6 +206,24 @@ def test_limited_token_sees_only_its_zones(api: Api) -> None:
         assert existing.json()["detail"] == missing.json()["detail"].replace(".net", ".com")
 
 
+@pytest.mark.parametrize("path", ["/v1/outages", "/v1/events", f"/services/{SHOP}/history"])
+def test_limited_token_learns_nothing_of_a_pool_in_another_zone(api: Api, path: str) -> None:
+    inner = "inner.example.com"
+    do(api, PutZone(from_text("example.com"), SETTINGS))
+    create(api, ONE, name=inner)
+    do(api, pool(OTHER, inner))
+    do(api, pool(SHOP, OTHER))
+    vote(api, ONE, False, inner, evidence="private words")
+
+    secret = "the-secret-of-a-customer"
+    do(api, TOKEN.put(ApiToken("admin", hash_secret("another"), ("admin",))))
+    do(api, TOKEN.put(ApiToken("customer", hash_secret(secret), ("read zone=example.org",))))
+    shown = api.get(path, headers=bearer(secret)).text
+    assert f"the pool {OTHER} is down" in shown
+    assert inner not in shown
+    assert "private words" not in shown
+
+
 @pytest.fixture(name="_short_lists")
 def fixture_short_lists(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.state.draft.EVENTS_MAX", 20)

@@ -104,6 +104,18 @@ def test_zone_import_has_advice_for_unsupported_formats(run_commands: RunCommand
     assert advice in result.out, result
 
 
+@pytest.mark.parametrize(("address", "code"), [("192.0.2.1", 0), ("192.0.2.2", 3)])
+def test_present_answer_of_a_service_is_no_loss(run_commands: RunCommands, address: str, code: int) -> None:
+    write({"first": HEAD, "second": f"{HEAD}www A {address}\n"})
+    *_, result = run_commands(
+        "import first --zone new.test --yes",
+        "service create www.new.test 192.0.2.1 192.0.2.2 --check none",
+        "endpoint drain www.new.test/192.0.2.2",
+        "import second --zone new.test --yes",
+    )
+    assert result.code == code, result
+
+
 @pytest.mark.parametrize(
     ("at_apex", "is_alias_kept"),
     [

@@ -13,7 +13,7 @@ from node.api.http.request_body import read_model
 from node.api.http.routes import ALLOW_EMPTY, Route
 from node.api.v1.models import OPERATIONS_MAX, BatchOperation
 from node.api.v1.overrides import MaintenanceBody, TimedBody
-from node.api.v1.selected_writes import SelectedWrite, SelectionBody, all_skipped_problem, path_of
+from node.api.v1.selected_writes import AgreedPlan, SelectedWrite, SelectionBody, all_skipped_problem, path_of
 from node.api.v1.selectors import Selector, matching_keys, require_matching_endpoints, select_services
 from node.api_types.writes import SelectionWritten
 from node.health.service import Endpoint, find_endpoint
@@ -70,6 +70,7 @@ class FailoversBody(TimedBody, kw_only=True):
         Selector,
         Meta(description="for `start`: the endpoints to publish in each service", examples=["tag:green"]),
     ] = ""
+    plan: AgreedPlan = ""
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Refuse keys that the action would ignore."""
@@ -165,7 +166,8 @@ def post_failovers(context: ApiContext, request: Request) -> Reply:
         label = format_name(fqdn)
         path = path_of("services", label, "failover")
         if body.action == "end":
-            write.add(label, write.plan(label, BatchOperation("DELETE", path)))
+            steps = write.plan(label, BatchOperation("DELETE", path))
+            write.add(label, steps, present=steps)  # a force that is set after the preview must not end unseen
         elif is_named or any(matching_keys(state.services[fqdn], body.to)):
             write.add(
                 label, write.plan(label, BatchOperation("PUT", path, {"to": body.to, "for_s": body.for_s}))
@@ -176,7 +178,7 @@ def post_failovers(context: ApiContext, request: Request) -> Reply:
         raise Problem(
             "not_found", f"none of these services has an endpoint {body.to}", "qdns endpoint list -o wide"
         )
-    return write.propose("")
+    return write.propose(body.plan)
 
 
 @Route(

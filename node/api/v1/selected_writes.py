@@ -37,14 +37,15 @@ from node.zone.name import Name, format_name
 
 OBJECTS_MAX = OPERATIONS_MAX
 """Maximum objects of a write that is one log entry, as in a batch."""
+AgreedPlan = Annotated[
+    str, Meta(description="refuse if the objects are not those of the dry run with this plan")
+]
 
 
 class SelectionBody(Body, kw_only=True):
     """A change of many objects, all or nothing."""
 
-    plan: Annotated[
-        str, Meta(description="refuse if the objects are not those of the dry run with this plan")
-    ] = ""
+    plan: AgreedPlan = ""
 
 
 def path_of(*segments: str) -> str:

@@ -206,6 +206,15 @@ def test_invalid_body(api: Api, write: str, more: dict[str, Any]) -> None:
     assert send(api, write, "*.shop", **more).status_code == 422
 
 
+def test_force_after_the_preview_does_not_end(api: Api) -> None:
+    add_customers(api.cluster, "a.shop")
+    body = {"services": ["*.shop"], "action": "end"}
+    api.call("POST", "/v1/overrides", json={"endpoints": ["*.shop/tag:green"], "action": "force-up"})
+    plan = api.call("POST", "/v1/failovers?dry_run=true", json=body).json()["plan"]
+    api.call("POST", "/v1/overrides", json={"endpoints": ["*.shop/tag:blue"], "action": "force-down"})
+    assert api.call("POST", "/v1/failovers", json=body | {"plan": plan}).status_code == 412
+
+
 def test_more_signed_zones_than_one_entry_can_change(api: Api) -> None:
     add_customers(api.cluster, *(f"z{number:03}.shop" for number in range(300)))
     for hundred in range(3):

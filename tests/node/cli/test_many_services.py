@@ -83,8 +83,27 @@ def test_failover_lists_services_without_the_target(run_commands: RunCommands, c
     assert "3 services failed over to tag:green; 1 skipped" in result.out
     assert result.out.endswith(f" undo {index}\n")
     assert published(cluster) == [GREEN] * 3
-    run_commands("service failover *.shop/tag:blue --auto")
+    run_commands("service failover *.shop/tag:blue --auto -y")
     assert published(cluster) == [BLUE, BLUE, GREEN]
+
+
+@pytest.mark.parametrize("services", ["*", "www.a.shop www.b.shop"])
+def test_end_of_many_failovers_asks_first(
+    run_commands: RunCommands, cluster: FakeCluster, services: str
+) -> None:
+    *_, refused = run_commands(
+        "service failover www.a.shop --to tag:green",
+        f"endpoint force www.b.shop/{BLUE} down",
+        f"service failover {services} --auto",
+    )
+    assert f"www.b.shop/{BLUE}" in refused.out
+    assert "confirmation needs a terminal" in refused.err
+    assert published(cluster) == [GREEN, GREEN, BLUE]
+
+
+def test_end_of_no_failover_does_not_ask(run_commands: RunCommands) -> None:
+    (result,) = run_commands("service failover * --auto")
+    assert result.out == "no changes\n"
 
 
 @pytest.mark.parametrize("words", ["www.a.shop www.example.org --to tag:green", "* --to tag:gren"])

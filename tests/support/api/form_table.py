@@ -245,7 +245,7 @@ FORMS = {
     "drain several": FormCase(
         'services: "overrides"', "/services", "Preview", ("Bulk actions",), {"endpoints": "192.0.2.10"}
     ),
-    "clear overrides": FormCase('service: "failback"', SERVICE, "Clear overrides", given=(FORCED,)),
+    "stop forcing all": FormCase('service: "failback"', SERVICE, "Stop forcing", given=(FORCED,)),
     "start maintenance": FormCase(
         'service: "maintenance-form"', SERVICE, "Start maintenance", ("Maintenance",), {"for": "2h"}
     ),

@@ -1,6 +1,7 @@
 """``plan``, ``apply`` and the exports with a repository of several files."""
 
 import io
+import json
 from pathlib import Path
 
 import pytest
@@ -139,6 +140,22 @@ def test_partial_file_gets_no_hint_to_delete_the_zone_of_the_name_servers(run_co
     *_, planned = run_commands("apply -f all.toml", "export --folder dns", "plan -f dns/one.test.toml --prune")
     assert "has only a part of the cluster" in planned.err
     assert "--accept-loss" not in planned.err
+
+
+def test_work_on_a_zone_that_stays_does_not_change_the_plan(
+    cluster: FakeCluster, run_commands: RunCommands
+) -> None:
+    write("dns.toml", zone("one.test", SERVERS))
+    lines = ("plan -f dns.toml -o json", "plan -f dns.toml --prune -o json")
+    before = run_commands(*lines)
+    Api(cluster).put("/v1/zones/two.test", json={"nameservers": ["ns1.example.net"]})
+    after = run_commands(*lines)
+    kept, pruned = (
+        json.loads(old.out)["plan"] == json.loads(new.out)["plan"]
+        for old, new in zip(before, after, strict=True)
+    )
+    assert kept
+    assert not pruned
 
 
 # --- signing --------------------------------------------------------------------------------------

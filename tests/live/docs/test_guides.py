@@ -98,13 +98,19 @@ class GuideReader:
         return re.sub(r"(?<![\w.$])\w+(?![\w.])", lambda word: self._values.get(word[0], word[0]), text)
 
 
-@pytest.mark.parametrize(
-    "page",
-    [pytest.param(page, marks=pytest.mark.safety if page.stem in SAFETY_PAGES else ()) for page in PAGES],
-    ids=lambda page: str(page.stem),
-)
-def test_guide(page: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
-    text = page.read_text()
+def list_parts() -> list:
+    """Return a test case for each part of a guide that starts with new machines."""
+    cases = []
+    for page in PAGES:
+        marks = pytest.mark.safety if page.stem in SAFETY_PAGES else ()
+        parts = [part for part in re.split(r"(?=<!-- nodes \d -->)", page.read_text()) if list(read_commands(part))]
+        for number, part in enumerate(parts, start=1):
+            cases.append(pytest.param(page, part, marks=marks, id=f"{page.stem}-{number}"))
+    return cases
+
+
+@pytest.mark.parametrize(("page", "text"), list_parts())
+def test_guide(page: Path, text: str, tmp_path_factory: pytest.TempPathFactory) -> None:
     if "/.ci/tofu/" in text and not (ROOT / ".ci" / "tofu").exists():
         pytest.skip("needs OpenTofu, which .ci/run installs")
     size = re.search(r"<!-- nodes (\d) -->", text)

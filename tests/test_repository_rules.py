@@ -23,7 +23,7 @@ SINGLE_IMPORTERS = {
     "http.client": ("node/util/http_client.py",),
     "urllib.request": (),
     "dns": (
-        "node/zone/rrset.py",
+        "node/zone/rdata_text.py",
         "node/zone/files/zone_file.py",
         "node/zone/dnssec/signatures.py",
         "node/cluster/replay_guard.py",

@@ -13,22 +13,19 @@ from node.dns.selection import Candidate, SelectionRule, make_rule
 from node.health.selection import SERVICE_TYPES, address_rrsets
 from node.health.service import HostName
 from node.state.endpoints import iter_shared_addresses
-from node.state.state import (
-    Changed,
-    Publisher,
-    ServiceState,
-    State,
-    ZoneView,
+from node.state.publishers import (
     answering_publisher,
     find_publisher,
     iter_publishers,
     mirrored_names,
     record_values,
 )
+from node.state.state import Changed, Publisher, ServiceState, State, ZoneView
 from node.util.cancellation import until_cancelled
 from node.zone.address_hints import SVCB_TYPES, auto_targets
 from node.zone.name import Name, format_name
-from node.zone.rrset import AAAA, CNAME, A, RRset, rdata_to_text, served_rrset, type_to_text, with_ttl_limit
+from node.zone.rdata_text import rdata_to_text
+from node.zone.rrset import AAAA, CNAME, A, RRset, served_rrset, type_to_text, with_ttl_limit
 
 _ALL_CLIENTS = ""
 

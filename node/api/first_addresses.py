@@ -21,7 +21,8 @@ from node.state.apply.aliases import LIMITED_ALIASES_MAX, iter_written_aliases, 
 from node.state.host_targets import find_target, names_to_look_up
 from node.state.model.command import BatchCommand, Command, PutEndpoint, PutService, RecordsCommand
 from node.state.model.token_scopes import whole_zones
-from node.state.state import State, find_publisher, published_addresses
+from node.state.publishers import find_publisher, published_addresses
+from node.state.state import State
 from node.zone.name import Name, format_name, from_text, iter_ancestors
 from node.zone.rrset import AAAA, CNAME, A
 

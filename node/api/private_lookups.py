@@ -9,7 +9,8 @@ from ipaddress import ip_address
 
 from node.cluster.delegation_checks import why_internal
 from node.health.hosts import LEVELS_MAX, HostState
-from node.state.state import State, find_publisher
+from node.state.publishers import find_publisher
+from node.state.state import State
 from node.state.wildcard_fallthrough import publishers_in
 from node.zone.dnssec.signatures import Finding
 from node.zone.name import Name

@@ -29,6 +29,7 @@ from node.zone.name import (
     sort_key,
     try_encode_labels,
 )
+from node.zone.rdata_text import is_plain_text, rdata_to_text
 from node.zone.rrset import (
     ALIAS,
     CNAME,
@@ -43,9 +44,7 @@ from node.zone.rrset import (
     TXT,
     A,
     RRset,
-    is_plain_text,
     join_strings,
-    rdata_to_text,
     split_records,
 )
 from node.zone.zone import Zone, deltas_since, sort_names

@@ -12,16 +12,14 @@ from node.health.terms import family_of, is_ipv6
 from node.state.endpoints import counted_states
 from node.state.event_values import format_some
 from node.state.host_targets import find_target
-from node.state.state import (
-    Publisher,
-    ServiceState,
-    State,
+from node.state.publishers import (
     addresses_of,
     answering_publisher,
     get_publisher,
     has_publisher,
     published_addresses,
 )
+from node.state.state import Publisher, ServiceState, State
 from node.zone.budget import Budget, OverBudget, charge, charge_for_loop
 from node.zone.dnssec.signatures import Finding
 from node.zone.mail_records import SPF_LOOKUPS_MAX, SpfMechanism, read_spf_mechanisms

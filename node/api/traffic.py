@@ -11,7 +11,8 @@ import msgspec
 from node.api.context import ApiContext
 from node.api.http.problem_details import Problem
 from node.api_types.stats import MissingNode
-from node.state.state import State, ZoneView, zone_lifetime
+from node.state.state import State, ZoneView
+from node.state.zone_lifetimes import zone_lifetime
 from node.stats.reader import Report, TrafficQuestion, read_report
 from node.stats.samples import DAY_S
 from node.zone.name import Name, format_name

@@ -6,7 +6,8 @@ from node.api.context import ApiContext
 from node.api.http.problem_details import Problem
 from node.api_types.tsig import TsigTestResult
 from node.certificates.client import client_context
-from node.state.state import State, iter_publishers
+from node.state.publishers import iter_publishers
+from node.state.state import State
 from node.zone.name import ROOT, Name
 
 TESTED_SERVERS_MAX = 64

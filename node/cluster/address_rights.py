@@ -4,7 +4,9 @@ from collections.abc import Iterable, Sequence
 from itertools import product
 
 from node.state.model.token_scopes import Scope, is_limited, iter_valid
-from node.state.state import State, find_apex, find_publisher
+from node.state.publishers import find_publisher
+from node.state.state import State
+from node.state.zone_queries import find_apex
 from node.zone.grant import Grant, grant_from_text
 from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import AAAA, ALIAS, CNAME, DNAME, NS, A

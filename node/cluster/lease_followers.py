@@ -8,7 +8,8 @@ from collections.abc import Iterator, Mapping
 from itertools import islice
 
 from node.health.hosts import HostState
-from node.state.state import Publisher, State, get_publisher, published_hosts
+from node.state.publishers import get_publisher
+from node.state.state import Publisher, State, published_hosts
 from node.zone.name import Name, is_wildcard, is_within, parent
 from node.zone.rrset import AAAA, A
 from node.zone.zone import Zone

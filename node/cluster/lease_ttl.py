@@ -25,7 +25,8 @@ import structlog
 from node.cluster.cluster import Cluster
 from node.cluster.lease_followers import FollowerLimits, find_follower_limits
 from node.state.model.command import ExpireLeases, LeasePeriod
-from node.state.state import Changed, State, find_publisher, has_publisher_in, lacks_addresses, record_values
+from node.state.publishers import find_publisher, has_publisher_in, lacks_addresses, record_values
+from node.state.state import Changed, State
 from node.util.tasks import is_pending
 from node.util.timers import next_period
 from node.zone.dnssec.signer import Signer

@@ -28,8 +28,9 @@ from node.state.name_servers import (
     shared_name_servers,
     source_zone,
 )
-from node.state.state import Accepted, State, is_read_only
+from node.state.state import Accepted, State
 from node.state.terms import SINGLE_KEY
+from node.state.zone_queries import is_read_only
 from node.util.addresses import is_host_name
 from node.util.threads import run_in_own_thread
 from node.util.timers import next_period

@@ -16,7 +16,8 @@ from node.dns_client import (
 from node.util.addresses import host_of, join, port_of
 from node.util.egress import EgressPolicy
 from node.zone.name import Name, format_name
-from node.zone.rrset import DS, BadRdata, rdata_from_wire
+from node.zone.rdata_text import rdata_from_wire
+from node.zone.rrset import DS, BadRdata
 
 SERVERS_MAX = 16
 ADDRESSES_MAX = 4

@@ -2,7 +2,7 @@
 
 The whole file is verified before the node starts. Every node that was given the file tries to write it to the log: the
 leader if it has the file, else the first such node by name, and any of them when there is no progress.
-``node.state.backup`` applies it.
+``node.state.apply.restore`` applies it.
 """
 
 import asyncio
@@ -18,8 +18,9 @@ import structlog
 
 from node.cluster.cluster import Cluster
 from node.cluster.leader_tasks import find_shared_format
+from node.state.apply.restore import NOT_EMPTY, SERIAL_STEP_MAX, pieces_for_log
 from node.state.apply.signing import require_signing_secrets
-from node.state.backup import NOT_EMPTY, SERIAL_STEP_MAX, BackupHeader, BackupReader, BadBackup, pieces_for_log
+from node.state.backup import BackupHeader, BackupReader, BadBackup
 from node.state.model.command import Command, Member, RestorePieces, StartRestore
 from node.state.node_tags import decode
 from node.state.snapshot import BadState

@@ -32,8 +32,9 @@ from node.state.apply.signing import find_own_rrset, own_rrset, own_rrsets
 from node.state.model.command import ENTRY_BYTES_MAX, BatchCommand, ChangeZone
 from node.state.model.command_types import AddRdatas, PutRRset, RemoveRdatas
 from node.state.model.token_scopes import Need, allows
-from node.state.state import Refused, State, is_read_only
+from node.state.state import Refused, State
 from node.state.zone_defaults import default_ttl
+from node.state.zone_queries import is_read_only
 from node.util.cancellation import until_cancelled
 from node.util.faults import Fault, faults
 from node.util.text import one_line

@@ -7,7 +7,8 @@ from node.cluster.address_rights import AddressRights
 from node.cluster.cluster import Cluster
 from node.cluster.cluster_tables import decrypt_tables
 from node.monitoring.context import FileSettings, list_client_scopes
-from node.state.state import State, find_apex
+from node.state.state import State
+from node.state.zone_queries import find_apex
 from node.zone.grant import Grant, grant_from_text
 from node.zone.name import Name
 

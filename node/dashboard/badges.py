@@ -13,7 +13,8 @@ from node.state.endpoints import counted_states, effective_overrides
 from node.state.explanation_types import Condition, ServiceHealth
 from node.state.service_explanation import find_reasons
 from node.state.service_health import assess_service
-from node.state.state import ServiceState, State, is_catalog
+from node.state.state import ServiceState, State
+from node.state.zone_queries import is_catalog
 from node.util.object_cache import cache_on_argument
 from node.zone.zone import Zone
 

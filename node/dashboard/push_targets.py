@@ -17,7 +17,8 @@ from node.dashboard.preview import call_api
 from node.dashboard.results import redirect_after
 from node.monitoring.delivery_problems import find_push_problems
 from node.state.model.command_types import TARGET_KEYS, Target
-from node.state.state import State, iter_publishers
+from node.state.publishers import iter_publishers
+from node.state.state import State
 from node.util.fields import keys_of
 from node.util.shell import quote_word
 from node.zone.name import format_name

@@ -12,7 +12,8 @@ from node.api.record_index import data_text
 from node.util.field_types import parse_whole_seconds
 from node.util.text import is_whole_number
 from node.zone.name import BadName, Name, format_name, from_text, is_within, relative_text, to_text
-from node.zone.rrset import CAA, SOA, TTL_MAX, TXT, BadRdata, rdata_from_input, type_to_text
+from node.zone.rdata_text import rdata_from_input
+from node.zone.rrset import CAA, SOA, TTL_MAX, TXT, BadRdata, type_to_text
 
 
 @dataclass(frozen=True, slots=True)

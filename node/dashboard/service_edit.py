@@ -25,7 +25,8 @@ from node.dashboard.service_pages import propose_override, render_service_page, 
 from node.health.check import CHECK_TYPES, Check
 from node.health.service import ENDPOINTS_MAX, Endpoint, Service, endpoint_key, find_endpoint, probe_fields
 from node.state.preference import describe_missing_sites
-from node.state.state import ServiceState, State, current_ttl
+from node.state.publishers import current_ttl
+from node.state.state import ServiceState, State
 from node.util.fields import form_fields, keys_of, to_data
 from node.zone.name import Name, format_name
 from node.zone.rrset import RRset

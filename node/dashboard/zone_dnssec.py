@@ -18,7 +18,8 @@ from node.dashboard.preview import call_api, propose_or_preview, read_numbers
 from node.dashboard.zones import has_registrar, render_zone_page
 from node.state.apply.subzones import zone_for_ds
 from node.state.model.token_scopes import Need, allows
-from node.state.state import State, is_automatic
+from node.state.state import State
+from node.state.zone_queries import is_automatic
 from node.util.shell import quote_word
 from node.zone.dnssec.key_algorithms import BY_NUMBER
 from node.zone.name import Name, format_name

@@ -37,8 +37,10 @@ from node.dashboard.zones import recheck_delegation, render_zone_page, zone_path
 from node.monitoring.delegations import drop_needless_findings
 from node.state.apply.classes import iter_class_rrsets
 from node.state.model.token_scopes import Need, allows, includes_in_zone
-from node.state.state import State, current_ttl, is_read_only, is_served, why_read_only
+from node.state.publishers import current_ttl
+from node.state.state import State
 from node.state.zone_defaults import default_ttl
+from node.state.zone_queries import is_read_only, is_served, why_read_only
 from node.util.cancellation import raise_if_cancelled
 from node.util.field_types import write_seconds
 from node.util.shell import quote_word

@@ -20,7 +20,7 @@ from node.dashboard.zone_import import import_file
 from node.dashboard.zones import render_zone_page, zone_path
 from node.state.apply.quotas import zone_usage
 from node.state.quota_limits import zone_limits
-from node.state.state import is_read_only
+from node.state.zone_queries import is_read_only
 from node.util.field_types import write_seconds
 from node.util.shell import quote_word
 from node.util.text import pluralize, split_list

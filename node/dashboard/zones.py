@@ -22,7 +22,8 @@ from node.monitoring.delegations import delegation_status
 from node.state.changes.audit_log import iter_newest
 from node.state.model.token_scopes import Need, allows, includes_in_zone
 from node.state.name_servers import is_internal
-from node.state.state import AuditEntry, State, is_read_only, parent_zone
+from node.state.state import AuditEntry, State
+from node.state.zone_queries import is_read_only, parent_zone
 from node.state.zone_view import find_readable_entry
 from node.util.cancellation import until_cancelled
 from node.zone.name import Name, format_name, to_text, try_encode_labels

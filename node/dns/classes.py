@@ -19,14 +19,8 @@ from node.dns.tree_walk import NameStatus, VaryingNode, as_owner, enabled_rrset,
 from node.health.selection import SERVICE_TYPES
 from node.state.apply.classes import compile_stack, zone_conflict
 from node.state.model.class_types import ClassRRset, ClassState
-from node.state.state import (
-    AliasState,
-    ServiceState,
-    State,
-    answering_publisher,
-    iter_publishers,
-    mirrored_names,
-)
+from node.state.publishers import answering_publisher, iter_publishers, mirrored_names
+from node.state.state import AliasState, ServiceState, State
 from node.zone.class_map import make_stack
 from node.zone.dnssec.keys import Keyring, ZoneKey
 from node.zone.dnssec.signer import sign_like

@@ -16,24 +16,17 @@ from node.state.apply.leases import describe_lease
 from node.state.endpoints import iter_endpoints
 from node.state.event_values import format_some
 from node.state.explanation_types import EndpointExplanation, Explanation, Line
+from node.state.publishers import answering_publisher, find_publisher, get_publisher, has_publisher
 from node.state.service_explanation import delivery_lines, describe_families, explain_publisher, fallback_lines
 from node.state.service_health import assess_service
-from node.state.state import (
-    AliasState,
-    Publisher,
-    State,
-    answering_publisher,
-    find_publisher,
-    get_publisher,
-    has_publisher,
-    is_loaded,
-    is_served,
-)
+from node.state.state import AliasState, Publisher, State
 from node.state.texts.problems import describe_transfer_problem
+from node.state.zone_queries import is_loaded, is_served
 from node.util.addresses import read_plain
 from node.util.text import and_more, format_seconds, pluralize
 from node.zone.name import NAME_BYTES_MAX, Name, format_name, is_within, to_text
 from node.zone.name_tree import NameNode
+from node.zone.rdata_text import rdata_to_text
 from node.zone.rrset import (
     AAAA,
     ANY,
@@ -44,7 +37,6 @@ from node.zone.rrset import (
     SOA,
     A,
     RRset,
-    rdata_to_text,
     served_rrset,
     type_to_text,
 )

@@ -14,7 +14,7 @@ from node.health.service import Endpoint, HealthSettings, Service, host_names, p
 from node.util.fields import to_data
 from node.util.text import format_seconds
 from node.zone.name import ROOT
-from node.zone.rrset import rdata_from_input
+from node.zone.rdata_text import rdata_from_input
 
 
 class Conflict(NamedTuple):

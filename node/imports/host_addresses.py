@@ -2,7 +2,8 @@
 
 from node.api_types.writes import MissingAddresses
 from node.state.host_explanation import describe_host, host_status
-from node.state.state import State, find_publisher, iter_publishers
+from node.state.publishers import find_publisher, iter_publishers
+from node.state.state import State
 from node.zone.name import Name, format_name
 
 

@@ -19,7 +19,8 @@ from node.state.apply.classes import CLASS
 from node.state.changes.plan_difference import MayChange
 from node.state.changes.staging import batch_parts
 from node.state.model.command import STEPS_MAX, BatchCommand, StageImport, Step
-from node.state.state import State, zone_lifetime
+from node.state.state import State
+from node.state.zone_lifetimes import zone_lifetime
 from node.zone.class_map import CLASSES_MAX
 from node.zone.diff import RRsetDifference
 from node.zone.name import Name, format_name, to_text

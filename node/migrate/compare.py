@@ -39,19 +39,8 @@ from node.util.progress import show_progress
 from node.util.text import and_more, pluralize
 from node.zone.files.zone_file import open_text, parse
 from node.zone.name import ROOT, Name, from_text, try_encode_labels
-from node.zone.rrset import (
-    AAAA,
-    ALIAS,
-    CNAME,
-    GENERATED_TYPES,
-    NS,
-    SIGNING_STATE,
-    SOA,
-    A,
-    dnspython_name,
-    lowercase_names,
-    rdata_to_text,
-)
+from node.zone.rdata_text import dnspython_name, rdata_to_text
+from node.zone.rrset import AAAA, ALIAS, CNAME, GENERATED_TYPES, NS, SIGNING_STATE, SOA, A, lowercase_names
 from node.zone.serial import is_newer
 
 CONCURRENT_MAX = 50

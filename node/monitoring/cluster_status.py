@@ -32,7 +32,8 @@ from node.monitoring.replica_rows import best_reports, report_replicas
 from node.monitoring.upgrade_status import newest_read, nodes_blocking_upgrade
 from node.state.model.command import Member
 from node.state.node_tags import decode
-from node.state.state import State, ZoneView, count_rrsets, is_served
+from node.state.state import State, ZoneView
+from node.state.zone_queries import count_rrsets, is_served
 from node.util.cancellation import until_cancelled
 from node.util.egress import is_own_address
 from node.util.failures import Failures

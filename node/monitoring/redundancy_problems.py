@@ -20,7 +20,8 @@ from node.monitoring.problem_rows import problem_row
 from node.state.apply.health_evaluation import verdict_without_votes
 from node.state.endpoints import effective_overrides, iter_voted_endpoints
 from node.state.model.token_scopes import zones_of
-from node.state.state import EndpointState, ServiceState, State, find_followers
+from node.state.publishers import find_followers
+from node.state.state import EndpointState, ServiceState, State
 from node.util.cancellation import until_cancelled
 from node.util.faults import FaultSeverity
 from node.util.object_cache import cache_on_argument

@@ -6,7 +6,8 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import islice
 
-from node.state.state import State, ZoneView, is_served, parent_zone
+from node.state.state import State, ZoneView
+from node.state.zone_queries import is_served, parent_zone
 from node.util.faults import Fault
 from node.zone.check import MARKED_DELETED_TEXT
 from node.zone.dnssec.delegation_signer import matches_no_key

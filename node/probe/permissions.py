@@ -8,7 +8,8 @@ from node.health.check import Check
 from node.health.hosts import HostState
 from node.health.service import EndpointAddress, HostName
 from node.state.endpoints import iter_voted_endpoints
-from node.state.state import Publisher, ServiceState, State, find_publisher, iter_publishers
+from node.state.publishers import find_publisher, iter_publishers
+from node.state.state import Publisher, ServiceState, State
 from node.util.addresses import Network, is_in
 from node.util.egress import EgressPolicy
 from node.zone.name import Name

@@ -36,7 +36,8 @@ from node.push.schedule import TargetSchedule
 from node.push.write_proofs import iter_failover_keys, send_proofs
 from node.push.zone_progress import ZoneProgress
 from node.state.apply.push_targets import TARGET
-from node.state.state import Delivery, State, find_publisher
+from node.state.publishers import find_publisher
+from node.state.state import Delivery, State
 from node.zone.name import Name
 from node.zone.rrset import A
 

@@ -26,7 +26,8 @@ from node.push.desired_rrsets import DesiredRRset, Key, ZonePlan
 from node.push.errors import PushError
 from node.push.planning import find_size_errors, plan_zones
 from node.state.model.command_types import Target
-from node.state.state import State, iter_publishers
+from node.state.publishers import iter_publishers
+from node.state.state import State
 from node.zone.name import Name
 from node.zone.rrset import (
     AAAA,

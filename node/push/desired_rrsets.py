@@ -24,15 +24,9 @@ from node.health import selection
 from node.state.apply.health_evaluation import owned_values
 from node.state.apply.push_targets import TARGET
 from node.state.model.command_types import Target
-from node.state.state import (
-    Delivery,
-    Publisher,
-    ServiceState,
-    State,
-    is_catalog,
-    iter_publishers,
-    record_values,
-)
+from node.state.publishers import iter_publishers, record_values
+from node.state.state import Delivery, Publisher, ServiceState, State
+from node.state.zone_queries import is_catalog
 from node.zone.dnssec.signer import SIGNING_TYPES
 from node.zone.name import Name, iter_ancestors
 from node.zone.name_tree import split_trees

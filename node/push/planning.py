@@ -7,7 +7,8 @@ from node.push.delivery import RecordKey, whole_zone
 from node.push.desired_rrsets import RRSETS_MAX, ZonePlan, desired_rrsets, too_large
 from node.push.errors import PushError
 from node.state.model.command_types import Target
-from node.state.state import State, count_publishers
+from node.state.publishers import count_publishers
+from node.state.state import State
 from node.util.threads import run_in_own_thread
 from node.zone.name import Name
 from node.zone.zone import Zone

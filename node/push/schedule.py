@@ -16,8 +16,9 @@ from node.push.settings import PusherSettings
 from node.push.zone_progress import LASTING_ERROR_TRIES, ZoneProgress
 from node.state.apply.push_targets import FAILURES_MAX, NAMES_MAX, TARGET
 from node.state.model.command_types import RecordFailure, Target
+from node.state.publishers import has_publisher
 from node.state.rendezvous import rendezvous_order
-from node.state.state import Delivery, PushAttempt, State, has_publisher
+from node.state.state import Delivery, PushAttempt, State
 from node.state.terms import UNWRITABLE
 from node.zone.name import Name
 from node.zone.rrset import TXT

@@ -12,7 +12,8 @@ from node.push.desired_rrsets import ZonePlan
 from node.push.errors import PushError
 from node.push.pacing import now
 from node.state.model.command_types import Target
-from node.state.state import State, has_publisher
+from node.state.publishers import has_publisher
+from node.state.state import State
 from node.zone.rrset import AAAA, CNAME, TXT, A
 
 AT_ONCE = 16

@@ -6,5 +6,6 @@ Start with ``state`` (all replicated data), ``machine`` (applies a log entry) an
 - ``apply`` has the functions that apply the commands, with one module for each subject.
 - ``changes`` records, compares, plans and undoes changes.
 
-The other modules here store a State, or answer questions about one.
+``delegations``, ``zone_lifetimes`` and ``removed_records`` have the rules that a draft applies to each version of a
+zone. The other modules here store a State, or answer questions about one, such as ``publishers`` and ``zone_queries``.
 """

@@ -5,9 +5,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from node.state.state import (
-    ServiceState,
-    State,
+from node.state.publishers import (
     addresses_of,
     answering_publisher,
     find_publisher,
@@ -15,6 +13,7 @@ from node.state.state import (
     mirrored_names,
     possible_values,
 )
+from node.state.state import ServiceState, State
 from node.zone.address_hints import SVCB_TYPES, auto_targets, effective_target, filled_rdata, iter_literal_hints
 from node.zone.budget import charge, charge_for_loop
 from node.zone.dnssec.signatures import Finding

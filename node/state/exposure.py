@@ -9,10 +9,13 @@ from node.health.selection import record_of
 from node.health.service import HostName, find_endpoint, parse_endpoint
 from node.state.endpoints import keys_of_server
 from node.state.former_records import HOST_TYPES, has_server, servers_in, servers_outside_zone
-from node.state.state import FormerRecord, ServiceState, State, addresses_of, find_apex, iter_publishers
+from node.state.publishers import addresses_of, iter_publishers
+from node.state.state import FormerRecord, ServiceState, State
+from node.state.zone_queries import find_apex
 from node.util.cancellation import until_cancelled
 from node.zone.name import Name, iter_ancestors
-from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, DNAME, NS, A, RRset, rdata_to_text, served_rrset
+from node.zone.rdata_text import rdata_to_text
+from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, DNAME, NS, A, RRset, served_rrset
 
 
 class Publication(NamedTuple):

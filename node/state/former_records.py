@@ -20,17 +20,8 @@ from msgspec.structs import replace
 
 from node.health.selection import SERVICE_TYPES, record_of
 from node.health.service import HostName, RecordValue
-from node.state.state import (
-    FormerRecord,
-    FormerRecords,
-    Publisher,
-    ServiceState,
-    State,
-    find_publisher,
-    iter_publishers,
-    mirrored_names,
-    record_values,
-)
+from node.state.publishers import find_publisher, iter_publishers, mirrored_names, record_values
+from node.state.state import FormerRecord, FormerRecords, Publisher, ServiceState, State
 from node.util.times import is_in_future
 from node.zone.address_hints import SVCB_TYPES, iter_literal_hints
 from node.zone.budget import try_charge

@@ -25,7 +25,8 @@ from node.state.endpoints import (
 from node.state.event_values import format_some
 from node.state.explanation_types import SEVERITY_OF_CONDITION, Condition, ServiceHealth
 from node.state.host_explanation import host_status
-from node.state.state import ServiceState, addresses_of, published_addresses, published_hosts
+from node.state.publishers import addresses_of, published_addresses
+from node.state.state import ServiceState, published_hosts
 from node.util.text import pluralize
 from node.zone.name import format_name
 

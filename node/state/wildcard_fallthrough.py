@@ -9,7 +9,8 @@ from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Iterator
 
 from node.health.selection import EndpointFacts, managed_types, record_of, select
-from node.state.state import AliasState, Publisher, State, has_publisher, iter_publishers, possible_values
+from node.state.publishers import has_publisher, iter_publishers, possible_values
+from node.state.state import AliasState, Publisher, State
 from node.util.shell import quote_word
 from node.zone.name import Name, format_name, iter_ancestors, parent, wildcard_of
 from node.zone.name_tree import NO_NODE

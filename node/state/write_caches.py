@@ -9,24 +9,16 @@ from dataclasses import dataclass, field
 from itertools import chain, takewhile
 
 from node.health.selection import record_of
+from node.state.event_queries import entry_time_ms, iter_events_after
 from node.state.exposure import find_bypasses, find_earlier_redirections, server_bytes
 from node.state.former_records import CACHED_S_MAX
 from node.state.model.class_types import ChangeClassRRset
 from node.state.model.command import ChangeZone, Command, CommitImport, DeleteEndpoint, steps_of
 from node.state.model.command_types import DeleteRRset, EndpointKey, SetOverrides
-from node.state.state import (
-    FormerRecord,
-    ServiceState,
-    State,
-    addresses_of,
-    entry_time_ms,
-    find_apex,
-    find_publisher,
-    iter_events_after,
-    record_values,
-    zone_above,
-)
+from node.state.publishers import addresses_of, find_publisher, record_values
+from node.state.state import FormerRecord, ServiceState, State
 from node.state.wildcard_fallthrough import HasSecondaries
+from node.state.zone_queries import find_apex, zone_above
 from node.zone.name import Name, from_text, iter_ancestors, parent
 from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, DNAME, GENERATED_TYPES, NS, SOA, A, RRset, served_rrset
 from node.zone.zone import Delta, Zone, negative_ttl

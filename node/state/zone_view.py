@@ -15,16 +15,9 @@ from msgspec.structs import replace
 from node.state.all_kinds import KINDS
 from node.state.changes.audit_log import find_entry
 from node.state.host_targets import with_watchers
-from node.state.state import (
-    AuditEntry,
-    AuditLog,
-    Event,
-    Publisher,
-    State,
-    ZoneView,
-    with_hosts,
-    zone_lifetime,
-)
+from node.state.publishers import with_hosts
+from node.state.state import AuditEntry, AuditLog, Event, Publisher, State, ZoneView
+from node.state.zone_lifetimes import zone_lifetime
 from node.zone.name import Name, to_text
 
 

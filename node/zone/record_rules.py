@@ -24,6 +24,7 @@ from node.zone.rdata_formats import (
     skip_rest,
     skip_string,
 )
+from node.zone.rdata_text import rdata_to_text
 from node.zone.rrset import (
     CAA,
     MESSAGE_BYTES_MAX,
@@ -31,7 +32,6 @@ from node.zone.rrset import (
     RRset,
     comparable_rdatas,
     lowercase_names,
-    rdata_to_text,
     split_records,
     type_to_text,
 )

@@ -11,7 +11,8 @@ from itertools import pairwise, takewhile
 from typing import Any
 
 from node.notify.settings import Chat, Mail, Receiver
-from node.state.state import ServiceState, State, newest_events
+from node.state.event_queries import newest_events
+from node.state.state import ServiceState, State
 from node.zone.name import to_text
 from tests.incidents.cluster import EPOCH_MS, Attempt, Inbox, IncidentCluster
 

@@ -38,7 +38,8 @@ from node.zone.catalog import Catalog
 from node.zone.dnssec.keys import ALGORITHMS
 from node.zone.grant import grant_from_text
 from node.zone.name import ROOT, Name, format_name, from_text
-from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
+from node.zone.rdata_text import rdata_from_text
+from node.zone.rrset import RRset, make_rrset, type_from_text
 from raft.proposal import Committed
 from tests.support.api.fake_cluster import KEYRING, NOW_MS, SEED, Api, FakeCluster
 from tests.support.api.tokens import bearer, digest_of

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from node.monitoring import service_problems
 from node.state.exposure import find_exposure
-from node.state.state import find_publisher
+from node.state.publishers import find_publisher
 from node.state.wildcard_fallthrough import iter_fallthroughs
 from node.zone.name import from_text
 from tests.support.dns.validator import Bogus

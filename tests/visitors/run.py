@@ -11,7 +11,8 @@ from node.state.apply.signing import signing_work
 from node.state.endpoints import iter_voted_endpoints
 from node.state.model.command import AddressReport, CastVotes, Command, HealthVote, ReportAddresses, SetFormat
 from node.state.model.command_types import ApplySchedule
-from node.state.state import Accepted, Refused, State, iter_publishers
+from node.state.publishers import iter_publishers
+from node.state.state import Accepted, Refused, State
 from node.zone.name import format_name, from_text
 from raft.formats import FORMAT
 from tests.visitors.lagging_node import LaggingNode

@@ -38,7 +38,8 @@ from node.state.model.command_types import (
 )
 from node.util.fields import to_data
 from node.zone.name import ROOT, format_name, from_text
-from node.zone.rrset import A, make_rrset, rdata_from_text, type_from_text
+from node.zone.rdata_text import rdata_from_text
+from node.zone.rrset import A, make_rrset, type_from_text
 from tests.visitors.messages import ADDRESS_TYPES, type_of
 from tests.visitors.nodes import KEYRING, RESOLVERS
 from tests.visitors.push_target import SPEC as PUSH_TARGET

@@ -15,7 +15,7 @@ from node.dns import classes, explain, transfer
 from node.health import selection
 from node.health.hosts import HostState
 from node.push import desired_rrsets
-from node.state import endpoints, former_records, service_health, state, write_caches
+from node.state import endpoints, former_records, publishers, service_health, state, write_caches
 from node.state.apply import (
     health_evaluation,
     holds,
@@ -331,7 +331,11 @@ MUTATIONS = {
         desired_rrsets, "publisher_change_index", lambda _, publisher: publisher.index, "push target", 0
     ),
     "push of a removed endpoint": Mutation(
-        desired_rrsets, "owned_values", lambda _, publisher: state.possible_values(publisher), "push target", 0
+        desired_rrsets,
+        "owned_values",
+        lambda _, publisher: publishers.possible_values(publisher),
+        "push target",
+        0,
     ),
     "push of a deleted service": Mutation(
         desired_rrsets, "_with_removed", lambda _, desired, _removed: desired, "push target", 0

@@ -30,7 +30,9 @@ from node.state.model.command_types import (
     RevokeUserTokens,
 )
 from node.state.model.token_scopes import Need, allows
-from node.state.state import State, find_apex, find_publisher
+from node.state.publishers import find_publisher
+from node.state.state import State
+from node.state.zone_queries import find_apex
 from node.zone.lease import SUBTREE
 from node.zone.name import Name
 from node.zone.rrset import KEY_TYPES

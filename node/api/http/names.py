@@ -28,8 +28,9 @@ from node.zone.name import (
     to_text,
     unescape_hyphen,
 )
+from node.zone.rdata_text import rdata_from_input
 from node.zone.reverse import reverse_zones
-from node.zone.rrset import BadRdata, rdata_from_input, type_from_text
+from node.zone.rrset import BadRdata, type_from_text
 from node.zone.zone import Zone
 
 _SHOWN_ZONES_MAX = 5

@@ -19,7 +19,8 @@ from node.dns.tree_walk import NameStatus, locate, targets_of
 from node.state.event_values import format_some
 from node.state.model.command import ChangeZone, Command, StageImport
 from node.state.name_servers import node_addresses, other_name_servers
-from node.state.state import Event, State, ZoneView, zone_above
+from node.state.state import Event, State, ZoneView
+from node.state.zone_queries import zone_above
 from node.util.cancellation import require_thread, until_cancelled
 from node.util.text import pluralize
 from node.zone.name import ROOT, Name, format_name, from_text, iter_ancestors

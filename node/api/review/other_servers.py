@@ -10,12 +10,8 @@ from node.state.model.command import (
     PutService,
     steps_of,
 )
-from node.state.state import (
-    Delivery,
-    State,
-    find_publisher,
-    iter_publishers,
-)
+from node.state.publishers import find_publisher, iter_publishers
+from node.state.state import Delivery, State
 from node.state.texts.problems import describe_delivery
 from node.state.wildcard_fallthrough import (
     can_lose_family,

@@ -9,9 +9,10 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Identity, Request
 from node.api.http.routes import WAIT_MODES
 from node.state.all_kinds import KINDS, read_command
+from node.state.event_queries import newest_events
 from node.state.model.command import ChangeZone, Command, Purpose, PutZone, StageImport, steps_of
 from node.state.model.command_types import DeleteRRset, Put
-from node.state.state import Event, State, ZoneView, newest_events
+from node.state.state import Event, State, ZoneView
 from node.state.zone_view import update_view
 from node.zone.name import Name
 

@@ -7,7 +7,8 @@ from node.api.review.outcome import Outcome
 from node.cluster.cluster_tables import decrypt_tables
 from node.config.schema import NotifyTable
 from node.state.notification import NAMES, SEVERITIES, highest_severity, passes_service_filter
-from node.state.state import State, iter_publishers
+from node.state.publishers import iter_publishers
+from node.state.state import State
 from node.util.cancellation import until_cancelled
 from node.zone.name import format_name
 

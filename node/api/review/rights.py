@@ -7,7 +7,8 @@ from node.api.review.outcome import Outcome
 from node.cluster.address_rights import AddressRights
 from node.cluster.cluster_tables import read_grants
 from node.state.event_values import format_some
-from node.state.state import Event, State, find_apex
+from node.state.state import Event, State
+from node.state.zone_queries import find_apex
 from node.util.cancellation import until_cancelled
 from node.zone.name import format_name
 

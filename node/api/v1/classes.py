@@ -41,7 +41,8 @@ from node.util.failures import Failures
 from node.util.text import Glob
 from node.zone import class_map
 from node.zone.name import format_name, to_text
-from node.zone.rrset import make_rrset, rdata_to_text, type_to_text, with_comments_of
+from node.zone.rdata_text import rdata_to_text
+from node.zone.rrset import make_rrset, type_to_text, with_comments_of
 
 RRSET_PATH = "/v1/zones/{zone}/rrsets/{name}/{type}/for/{class}"
 

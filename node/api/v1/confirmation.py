@@ -12,7 +12,8 @@ from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
 from node.api.waiting.caches import confirm
 from node.api_types.confirmations import Confirmation
-from node.state.state import State, iter_publishers
+from node.state.publishers import iter_publishers
+from node.state.state import State
 from node.zone.name import Name, format_name
 
 

@@ -5,7 +5,8 @@ from node.api.http.names import named_zone, read_name
 from node.api.http.problem_details import Problem
 from node.state.changes.older_events import iter_kept_events
 from node.state.notification import STORED_NAMES
-from node.state.state import State, find_publisher, iter_publishers
+from node.state.publishers import find_publisher, iter_publishers
+from node.state.state import State
 from node.util.cancellation import until_cancelled
 from node.util.text import Glob
 from node.zone.name import format_name, from_text, to_text

@@ -34,10 +34,11 @@ from node.dns.explain import explain
 from node.health.service import canonical_address
 from node.state.apply.classes import iter_class_rrsets
 from node.state.changes.older_events import iter_kept_events
+from node.state.event_queries import has_gap, iter_events_after, oldest_event_number
 from node.state.explanation_types import Line
 from node.state.notification import event_matches
 from node.state.service_explanation import explain_address
-from node.state.state import Event, State, has_gap, iter_events_after, oldest_event_number
+from node.state.state import Event, State
 from node.util.cancellation import until_cancelled
 from node.util.text import format_further_wait, is_whole_number
 from node.zone.name import Name

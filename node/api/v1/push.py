@@ -23,7 +23,8 @@ from node.state.model.command import BatchCommand
 from node.state.model.command_types import ControlPush, Target
 from node.state.state import State
 from node.zone.name import Name, format_name
-from node.zone.rrset import RRset, rdata_texts, type_to_text
+from node.zone.rdata_text import rdata_texts
+from node.zone.rrset import RRset, type_to_text
 
 
 def _iter_statuses(context: ApiContext, state: State, names: Sequence[str]) -> Iterator[TargetStatus]:

@@ -24,7 +24,8 @@ from node.health.selection import SERVICE_TYPES
 from node.state.apply.classes import iter_class_rrsets
 from node.state.apply.signing import own_rrsets
 from node.state.endpoints import current_selection, has_address_rows, iter_endpoints
-from node.state.state import ServiceState, State, addresses_of, current_ttl, has_publisher
+from node.state.publishers import addresses_of, current_ttl, has_publisher
+from node.state.state import ServiceState, State
 from node.util.addresses import Network
 from node.util.cancellation import until_cancelled
 from node.util.failures import Failures
@@ -40,6 +41,7 @@ from node.zone.name import (
     unescape_hyphen,
 )
 from node.zone.name_tree import NO_NODE, NameNode
+from node.zone.rdata_text import rdata_to_text
 from node.zone.rrset import (
     AAAA,
     CAA,
@@ -55,7 +57,6 @@ from node.zone.rrset import (
     A,
     BadRdata,
     RRset,
-    rdata_to_text,
     type_from_text,
     type_to_text,
 )

@@ -31,7 +31,7 @@ from node.state.changes.staging import split_steps
 from node.state.event_values import format_some
 from node.state.model.command import ENTRY_BYTES_MAX, BatchCommand, Step, steps_of
 from node.state.model.token_scopes import allows
-from node.state.state import is_read_only, why_read_only
+from node.state.zone_queries import is_read_only, why_read_only
 from node.util.cancellation import raise_if_cancelled, until_cancelled
 from node.zone.name import Name, format_name
 

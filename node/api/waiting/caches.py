@@ -23,7 +23,8 @@ from node.state.exposure import (
     server_bytes,
 )
 from node.state.model.command import Command
-from node.state.state import FormerRecord, ServiceState, State, find_publisher
+from node.state.publishers import find_publisher
+from node.state.state import FormerRecord, ServiceState, State
 from node.state.write_caches import WriteScope, find_scope, find_write_records
 from node.util.capacity import Holder
 from node.zone.name import Name, format_name, from_text

@@ -20,7 +20,8 @@ from node.monitoring.context import NodeContext
 from node.push.desired_rrsets import publisher_change_index, zone_change_index
 from node.state.auto_hints import answers_vary
 from node.state.node_tags import decode
-from node.state.state import State, iter_publishers
+from node.state.publishers import iter_publishers
+from node.state.state import State
 from node.util.addresses import host_of
 from node.util.egress import is_own_address
 from node.util.text import describe_halt

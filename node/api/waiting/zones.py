@@ -8,9 +8,11 @@ from node.api.http.http_types import Request
 from node.api.http.names import read_name
 from node.push.desired_rrsets import zones_of
 from node.state.apply.push_targets import TARGET
+from node.state.event_queries import iter_events_after
 from node.state.model.command import Command, steps_of
 from node.state.model.command_types import ControlPush, Put, Target
-from node.state.state import State, find_publisher, get_publisher, iter_events_after
+from node.state.publishers import find_publisher, get_publisher
+from node.state.state import State
 from node.zone.name import BadName, Name, from_text, iter_ancestors
 
 

@@ -10,9 +10,11 @@ import msgspec
 
 from node.api_types.events import RecordChange
 from node.state.changes.older_events import iter_kept_events
-from node.state.state import Event, State, has_gap
+from node.state.event_queries import has_gap
+from node.state.state import Event, State
 from node.zone.name import Name, format_name, from_text, to_text
-from node.zone.rrset import GENERATED_TYPES, SOA, RRset, iter_record_texts, type_to_text
+from node.zone.rdata_text import iter_record_texts
+from node.zone.rrset import GENERATED_TYPES, SOA, RRset, type_to_text
 from node.zone.zone import Delta
 
 RECORDS_SHOWN_MAX = 100

@@ -5,11 +5,15 @@ from typing import Literal
 
 from node.api_types.secondaries import SecondaryLag
 from node.state.apply.catalogs import catalog_of
+from node.state.event_queries import iter_events_after
 from node.state.model.zone_settings import settings_index, zone_settings
-from node.state.state import State, is_read_only, iter_events_after, why_read_only, zone_lifetime
+from node.state.state import State
+from node.state.zone_lifetimes import zone_lifetime
+from node.state.zone_queries import is_read_only, why_read_only
 from node.util.shell import quote_word
 from node.zone.name import Name, format_name
-from node.zone.rrset import SOA, rdata_to_text
+from node.zone.rdata_text import rdata_to_text
+from node.zone.rrset import SOA
 from node.zone.serial import MODULUS, add, is_newer
 from node.zone.zone import Zone, soa_with_serial
 

@@ -26,9 +26,10 @@ from node.health.hosts import HostState
 from node.health.service import Maintenance, Override, Service
 from node.state.endpoints import effective_overrides, iter_endpoints, iter_voted_endpoints
 from node.state.host_explanation import describe_host, describe_report, host_status, is_outvoted
+from node.state.publishers import addresses_of
 from node.state.service_explanation import explain_reason, find_reasons
 from node.state.service_health import assess_service
-from node.state.state import ServiceState, addresses_of
+from node.state.state import ServiceState
 from node.util.fields import hide_secrets, to_data
 from node.zone.name import format_name
 

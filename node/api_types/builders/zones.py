@@ -9,8 +9,9 @@ from node.state.apply.catalogs import catalog_of
 from node.state.apply.secondary_zones import expiry_ms
 from node.state.model.command import ZoneSettings
 from node.state.model.zone_settings import settings_index, zone_settings
-from node.state.state import State, count_rrsets, is_catalog, is_served
+from node.state.state import State
 from node.state.texts.problems import describe_transfer_problem
+from node.state.zone_queries import count_rrsets, is_catalog, is_served
 from node.zone.name import Name, format_name, to_text
 from node.zone.zone import Zone
 

@@ -24,7 +24,8 @@ from node.dns_client import BadResponse, ResponseRecord, ask, rcode_to_text
 from node.state.explanation_types import Line
 from node.util.addresses import host_of, port_of, read_plain
 from node.zone.name import BadName, fold_name, from_text, to_text
-from node.zone.rrset import BadRdata, rdata_to_text, type_from_text, type_to_text
+from node.zone.rdata_text import rdata_to_text
+from node.zone.rrset import BadRdata, type_from_text, type_to_text
 
 
 def _read_address(_context: click.Context, _option: click.Parameter, text: str | None) -> str | None:

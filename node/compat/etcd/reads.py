@@ -25,7 +25,8 @@ from node.api.v1.rrsets import lease_left_s
 from node.compat.etcd import keys
 from node.compat.etcd.keys import EtcdProblem, Form
 from node.state.apply.signing import find_own_rrset, own_rrsets
-from node.state.state import State, has_gap, iter_events_after
+from node.state.event_queries import has_gap, iter_events_after
+from node.state.state import State
 from node.util.cancellation import until_cancelled
 from node.util.times import to_datetime
 from node.zone.files.helix import EtcdKey, key_text, write_records

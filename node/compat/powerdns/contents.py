@@ -8,7 +8,8 @@ import base64
 import re
 
 from node.zone.address_hints import SVCB_TYPES
-from node.zone.rrset import AAAA, CAA, CDNSKEY, CDS, DNSKEY, DS, RRSIG, SOA, TXT, rdata_to_text
+from node.zone.rdata_text import rdata_to_text
+from node.zone.rrset import AAAA, CAA, CDNSKEY, CDS, DNSKEY, DS, RRSIG, SOA, TXT
 
 _CERT = 37
 _NID = 104

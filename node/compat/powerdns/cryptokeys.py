@@ -23,7 +23,8 @@ from node.util.shell import quote_word
 from node.zone.dnssec.key_algorithms import BY_NUMBER
 from node.zone.dnssec.keys import ZoneKey
 from node.zone.name import Name, format_name
-from node.zone.rrset import DNSKEY, rdata_to_text
+from node.zone.rdata_text import rdata_to_text
+from node.zone.rrset import DNSKEY
 
 _ALGORITHMS = {
     "13": "p256",

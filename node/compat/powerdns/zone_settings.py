@@ -21,7 +21,8 @@ from node.state.model.secondary_types import PromoteZone, SecondaryZone
 from node.state.state import State
 from node.util.addresses import parse_endpoint
 from node.zone.name import Name, format_name, to_text
-from node.zone.rrset import NSEC3PARAM, rdata_to_text
+from node.zone.rdata_text import rdata_to_text
+from node.zone.rrset import NSEC3PARAM
 from node.zone.serial import Policy
 from node.zone.zone import Zone
 

@@ -14,13 +14,13 @@ from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.model.quota_types import DEFAULTS
 from node.util.addresses import host_of, port_of
 from node.zone.name import Name, format_name, is_within
+from node.zone.rdata_text import dnspython_name
 from node.zone.rrset import (
     GENERATED_TYPES,
     RRSIG,
     SOA,
     TTL_MAX,
     RRset,
-    dnspython_name,
     lowercase_names,
     make_rrset,
     type_to_text,

@@ -13,7 +13,8 @@ from node.health.hosts import HostReport, HostState
 from node.probe.hosts.host_lookups import HostResult
 from node.state.auto_hints import count_followers
 from node.state.model.command import AddressReport, Command, ReportAddresses
-from node.state.state import State, find_publisher
+from node.state.publishers import find_publisher
+from node.state.state import State
 from node.zone.name import Name
 from raft.proposal import Committed, Outcome
 

@@ -22,7 +22,8 @@ from node.probe.hosts.rotation import RotationFilter
 from node.probe.hosts.ttl_estimate import TtlEstimate
 from node.probe.permissions import has_limited_writer
 from node.state.host_targets import find_target
-from node.state.state import State, find_publisher, get_publisher, has_publisher
+from node.state.publishers import find_publisher, get_publisher, has_publisher
+from node.state.state import State
 from node.util.addresses import NAT64, is_in
 from node.util.egress import EgressPolicy
 from node.util.faults import Fault, faults

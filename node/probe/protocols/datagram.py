@@ -16,7 +16,8 @@ from node.probe.result import NO_ANSWER, ProbeFailed, Progress
 from node.probe.shares import within_share
 from node.util.text import pluralize
 from node.zone.name import ROOT, Name
-from node.zone.rrset import BadRdata, comparable_rdatas, lowercase_names, rdata_from_input, rdata_from_wire
+from node.zone.rdata_text import rdata_from_input, rdata_from_wire
+from node.zone.rrset import BadRdata, comparable_rdatas, lowercase_names
 
 _DATAGRAM_BYTES_MAX = 65_535
 STRAY_DATAGRAMS_MAX = 1_000

@@ -11,6 +11,7 @@ from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.providers.http_client import HttpApi
 from node.zone.name import BadName, Name, from_text, relative_text, to_text
+from node.zone.rdata_text import rdata_from_text
 from node.zone.rrset import (
     CNAME,
     SOA,
@@ -19,7 +20,6 @@ from node.zone.rrset import (
     RRset,
     lowercase_names,
     make_rrset,
-    rdata_from_text,
     type_from_text,
     type_to_text,
 )

@@ -12,7 +12,8 @@ from node.push.pacing import Rate, now
 from node.push.providers.base import Provider, ProviderRow, host_text, list_types, node_text, zone_text
 from node.push.providers.http_client import Reply
 from node.zone.name import Name
-from node.zone.rrset import rdata_texts, type_to_text
+from node.zone.rdata_text import rdata_texts
+from node.zone.rrset import type_to_text
 
 _NEXT = re.compile(r'<([^>]+)>;\s*rel="next"')
 _DOMAINS_KEPT_S = 3 * 3_600

@@ -9,7 +9,8 @@ from node.push.desired_rrsets import Key
 from node.push.pacing import Rate
 from node.push.providers.base import Provider, ProviderRow, list_types, node_text, zone_text
 from node.zone.name import Name
-from node.zone.rrset import rdata_texts, type_to_text
+from node.zone.rdata_text import rdata_texts
+from node.zone.rrset import type_to_text
 
 _PAGE_ROWS = 100
 _DEFAULT_TTL = 10_800

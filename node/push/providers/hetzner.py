@@ -13,7 +13,8 @@ from node.push.providers.base import Provider, ProviderRow, list_types, node_tex
 from node.push.providers.http_client import Reply, error_message
 from node.state.terms import UNWRITABLE
 from node.zone.name import Name
-from node.zone.rrset import rdata_texts, type_to_text
+from node.zone.rdata_text import rdata_texts
+from node.zone.rrset import type_to_text
 
 ACTION_POLLS_MAX = 20
 ACTION_POLL_S = 0.5

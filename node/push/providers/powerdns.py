@@ -11,7 +11,8 @@ from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.providers.base import Provider, ProviderRow, grouped, host_text
 from node.zone.name import Name, to_text
-from node.zone.rrset import SOA, BadRdata, lowercase_names, rdata_to_text, type_to_text
+from node.zone.rdata_text import rdata_to_text
+from node.zone.rrset import SOA, BadRdata, lowercase_names, type_to_text
 from node.zone.serial import add
 from node.zone.zone import serial_of, soa_with_serial
 

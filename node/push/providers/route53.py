@@ -26,7 +26,8 @@ from node.push.providers.base import Provider, ProviderRow, list_types
 from node.push.providers.http_client import Reply, error_message
 from node.zone.name import ROOT, Name, from_text, to_text
 from node.zone.octal_escapes import to_decimal_escapes, to_octal_escapes
-from node.zone.rrset import RRset, rdata_from_text, rdata_texts, type_to_text
+from node.zone.rdata_text import rdata_from_text, rdata_texts
+from node.zone.rrset import RRset, type_to_text
 
 BATCH_RECORDS_MAX = 400
 """A request may name 1,000 records; each replacement names those before and those after."""

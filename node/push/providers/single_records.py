@@ -7,7 +7,8 @@ from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.providers.base import Provider, ProviderRow, grouped
 from node.zone.name import ROOT, Name
-from node.zone.rrset import AAAA, CNAME, A, lowercase_names, rdata_from_text, rdata_to_text
+from node.zone.rdata_text import rdata_from_text, rdata_to_text
+from node.zone.rrset import AAAA, CNAME, A, lowercase_names
 
 
 class RecordProvider(Provider):

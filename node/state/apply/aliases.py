@@ -26,7 +26,8 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import AddRdatas, PutRRset
 from node.state.model.secondary_types import PromoteZone
-from node.state.state import Accepted, AliasState, Refused, Result, State, find_publisher
+from node.state.publishers import find_publisher
+from node.state.state import Accepted, AliasState, Refused, Result, State
 from node.util.shell import quote_word
 from node.zone.budget import charge, charge_for_loop
 from node.zone.name import Name, format_name, to_text

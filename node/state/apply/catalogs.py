@@ -10,7 +10,8 @@ from node.state.draft import Draft
 from node.state.kinds import Edit, Kind, store
 from node.state.model.command import ZoneSettings
 from node.state.model.zone_settings import apex_rrsets
-from node.state.state import Refused, State, is_catalog
+from node.state.state import Refused, State
+from node.state.zone_queries import is_catalog
 from node.util.addresses import is_server
 from node.util.shell import quote_word
 from node.util.text import pluralize

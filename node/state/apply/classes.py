@@ -33,7 +33,8 @@ from node.state.model.class_types import (
 from node.state.model.command_base import applies
 from node.state.model.command_types import AddRdatas, DeleteRRset, RemoveRdatas
 from node.state.shares import fits_share
-from node.state.state import Refused, Result, ServiceState, State, is_automatic
+from node.state.state import Refused, Result, ServiceState, State
+from node.state.zone_queries import is_automatic
 from node.util.addresses import read_plain
 from node.util.shell import quote_word
 from node.util.text import pluralize

@@ -14,7 +14,8 @@ from collections.abc import Collection, Iterator
 
 from node.state.all_kinds import KINDS, read_command
 from node.state.apply.zones import find_hiding_rrset, refuse_takeover
-from node.state.draft import Draft, signal_name
+from node.state.delegations import signal_name
+from node.state.draft import Draft
 from node.state.model.command import (
     BatchCommand,
     ChangeZone,
@@ -22,7 +23,9 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import Delete, Put
 from node.state.model.secondary_types import FollowCatalog, PromoteZone
-from node.state.state import Refused, State, find_publisher, zone_above
+from node.state.publishers import find_publisher
+from node.state.state import Refused, State
+from node.state.zone_queries import zone_above
 from node.zone.name import Name, format_name, is_within, iter_ancestors, parent
 from node.zone.name_tree import NO_NODE
 from node.zone.rrset import CDNSKEY, CDS, DS, GENERATED_TYPES, NS, type_to_text

@@ -18,14 +18,8 @@ from node.state.event_values import (
     LISTED_MAX,
     list_values,
 )
-from node.state.state import (
-    AliasState,
-    EndpointState,
-    Publisher,
-    ServiceState,
-    published_hosts,
-    record_values,
-)
+from node.state.publishers import record_values
+from node.state.state import AliasState, EndpointState, Publisher, ServiceState, published_hosts
 from node.zone.name import to_text
 
 

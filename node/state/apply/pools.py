@@ -24,7 +24,8 @@ from node.health.selection import WITHDRAWN
 from node.health.service import Alias, Service
 from node.state.draft import Draft
 from node.state.endpoints import effective_overrides
-from node.state.state import AliasState, Publisher, ServiceState, State, find_publisher, published_hosts
+from node.state.publishers import find_publisher
+from node.state.state import AliasState, Publisher, ServiceState, State, published_hosts
 from node.zone.budget import charge_for_loop
 
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from node.state.apply import zones
 from node.state.apply.classes import iter_class_rrsets
-from node.state.draft import REMOVED_RECORDS_MAX, Draft
+from node.state.draft import Draft
 from node.state.kinds import Change, Edit, Kind
 from node.state.model.command import ChangeZone, DeleteZone, PutZone, ZoneSettings
 from node.state.model.command_base import applies
@@ -27,8 +27,12 @@ from node.state.model.secondary_types import (
     UpdateTimers,
 )
 from node.state.model.zone_settings import soa_settings
+from node.state.publishers import count_publishers, iter_publishers
+from node.state.removed_records import REMOVED_RECORDS_MAX
 from node.state.shares import fits_share
-from node.state.state import Refused, Result, State, count_publishers, is_catalog, iter_publishers, zone_above
+from node.state.state import Refused, Result, State
+from node.state.zone_lifetimes import remember_serial, with_continued_serial
+from node.state.zone_queries import is_catalog, zone_above
 from node.util.addresses import is_server
 from node.util.shell import quote_word
 from node.util.text import one_line
@@ -215,7 +219,7 @@ def _add(draft: Draft, source: SecondaryZone, catalog: Name | None = None) -> Re
     )
     draft.writable.add(source.name)
     if zone is not None:
-        draft.remember_serial(zone)
+        remember_serial(draft, zone)
         draft.put_zone(zone, ())  # refuses it if it has a service
         return None
     result = zones.put_zone(draft, PutZone(source.name, _PLACEHOLDER))
@@ -257,7 +261,7 @@ def promote_zone(draft: Draft, command: PromoteZone) -> Result:
     for name in names:
         draft.put_row("secondary_zones", name, None)
         zone = draft.state.zones[name]
-        serial = draft.with_continued_serial(zone).serial  # from now on, the serials are our own
+        serial = with_continued_serial(draft, zone).serial  # from now on, the serials are our own
         if serial == zone.serial:
             draft.put_zone(zone, ())
         else:

@@ -15,7 +15,9 @@ from node.state.draft import Draft, publishers_in
 from node.state.model.command import ChangeZone, CommitImport, ExpireImports, StageImport
 from node.state.model.command_base import applies
 from node.state.model.zone_settings import apex_rrsets
-from node.state.state import Refused, Result, StagedImport, describe_owner, find_publisher, is_signed_elsewhere
+from node.state.publishers import describe_owner, find_publisher
+from node.state.state import Refused, Result, StagedImport
+from node.state.zone_queries import is_signed_elsewhere
 from node.util.capacity import client_share, unreserved
 from node.zone.address_hints import SVCB_TYPES
 from node.zone.budget import charge, charge_for_loop

@@ -18,7 +18,8 @@ from node.state.model.class_types import ClassMap
 from node.state.snapshot import ZoneHead, decode_value, split_piece
 from node.state.state import State
 from node.zone.name import Name, sort_key, to_text
-from node.zone.rrset import GENERATED_TYPES, SOA, RRset, is_same, iter_record_texts, type_to_text
+from node.zone.rdata_text import iter_record_texts
+from node.zone.rrset import GENERATED_TYPES, SOA, RRset, is_same, type_to_text
 from node.zone.zone import soa_with_serial
 
 PLURALS = {

@@ -13,7 +13,8 @@ from collections.abc import Collection, Iterable, Iterator
 
 from immutables import Map
 
-from node.state.state import Event, State, ZoneView, newest_events, oldest_event_number
+from node.state.event_queries import newest_events, oldest_event_number
+from node.state.state import Event, State, ZoneView
 
 OLDER_EVENTS_MAX = 10_000
 _OUTAGES_PERCENT = 30

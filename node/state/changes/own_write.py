@@ -7,7 +7,8 @@ from msgspec.structs import replace
 from node.state.changes.audit import object_changes, read_changes
 from node.state.changes.audit_log import find_entry
 from node.state.changes.service_kinds import MAINTENANCE, OVERRIDE
-from node.state.state import ServiceState, State, iter_events_after
+from node.state.event_queries import iter_events_after
+from node.state.state import ServiceState, State
 from node.zone.name import Name, from_text
 
 

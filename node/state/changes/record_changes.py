@@ -11,13 +11,15 @@ from node.health.selection import SERVICE_TYPES
 from node.state.apply.subzones import is_kept
 from node.state.changes.plan import Plan, PlanBuilder, record_name
 from node.state.changes.plan_difference import PlanDifference
-from node.state.state import State, is_read_only, why_read_only
+from node.state.state import State
+from node.state.zone_queries import is_read_only, why_read_only
 from node.util.shell import quote_word
 from node.util.text import Glob
 from node.zone.dnssec.signer import SIGNING_TYPES
 from node.zone.mail_records import SpfMechanism, read_spf_mechanisms
 from node.zone.name import ROOT, Name, format_name, is_full_name, relative_text, sort_key
-from node.zone.rrset import AAAA, DS, NS, SOA, TXT, A, RRset, lowercase_names, rdata_to_text, with_rdatas
+from node.zone.rdata_text import rdata_to_text
+from node.zone.rrset import AAAA, DS, NS, SOA, TXT, A, RRset, lowercase_names, with_rdatas
 from node.zone.text_words import replace_word
 from node.zone.zone import Zone, sort_names
 

@@ -15,7 +15,8 @@ from node.state.draft import Draft
 from node.state.model.command import ChangeZone, Entry
 from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.name_servers import other_name_servers
-from node.state.state import Refused, State, parent_zone
+from node.state.state import Refused, State
+from node.state.zone_queries import parent_zone
 from node.zone.dnssec.keys import Keyring
 from node.zone.name import Name, format_name
 from node.zone.rrset import DS, NS, ZONEMD, RRset

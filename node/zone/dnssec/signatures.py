@@ -16,6 +16,7 @@ import dns.rdatatype
 
 from node.zone.dnssec.signer import hashed_owner, read_parameters
 from node.zone.name import Name, iter_ancestors, iter_labels, to_text
+from node.zone.rdata_text import dnspython_name
 from node.zone.rrset import (
     DNAME,
     DNSKEY,
@@ -26,7 +27,6 @@ from node.zone.rrset import (
     NSEC3PARAM,
     RRSIG,
     RRset,
-    dnspython_name,
     served_rrset,
     type_to_text,
 )

@@ -19,16 +19,8 @@ from typing import Any
 from urllib.parse import unquote
 
 from node.zone.name import ROOT, BadName, Name, from_labels, from_text, iter_labels, to_text
-from node.zone.rrset import (
-    ALIAS,
-    SOA,
-    SRV,
-    BadRdata,
-    rdata_from_input,
-    rdata_to_text,
-    type_from_text,
-    type_to_text,
-)
+from node.zone.rdata_text import rdata_from_input, rdata_to_text
+from node.zone.rrset import ALIAS, SOA, SRV, BadRdata, type_from_text, type_to_text
 
 
 class BadKeyOrValue(ValueError):

@@ -7,7 +7,8 @@ from itertools import dropwhile, islice
 
 from node.zone.files.zone_file_entries import iter_entries, without_comments
 from node.zone.name import ROOT
-from node.zone.rrset import BadRdata, rdata_from_text, type_from_text
+from node.zone.rdata_text import rdata_from_text
+from node.zone.rrset import BadRdata, type_from_text
 
 _COMMON_TYPES = ("A", "AAAA", "CNAME", "MX", "NS", "PTR", "SRV", "TXT")
 ENTRIES_MAX = 100_000

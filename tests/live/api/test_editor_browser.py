@@ -10,7 +10,8 @@ from node.api.server import ApiServer
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
-from node.zone.rrset import MX, A, make_rrset, rdata_to_text
+from node.zone.rdata_text import rdata_to_text
+from node.zone.rrset import MX, A, make_rrset
 from tests.support.api.fake_cluster import SEED, ZONE, FakeCluster
 from tests.support.browser import CHROMIUM, page_defects, page_of, run_in_thread, tab_to
 

@@ -17,8 +17,9 @@ from node.dns.message import pack_stream
 from node.dns.query import parse
 from node.zone.files.zone_file import format_zone_file
 from node.zone.name import ROOT, Name, format_name, from_text
+from node.zone.rdata_text import rdata_from_text
 from node.zone.record_rules import record_problem
-from node.zone.rrset import NS, SOA, RRset, rdata_from_text, type_from_text, type_to_text
+from node.zone.rrset import NS, SOA, RRset, type_from_text, type_to_text
 from tests.live.interop.references import PROGRAMS, ReferenceServer, missing_programs
 from tests.support.ports import free_port
 from tests.support.wait import wait_until

@@ -11,7 +11,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from node.state.model.command import PutZone
 from node.zone import check
 from node.zone.name import from_text
-from node.zone.rrset import TXT, BadRdata, rdata_from_input
+from node.zone.rdata_text import rdata_from_input
+from node.zone.rrset import TXT, BadRdata
 from tests.support.api.fake_cluster import SETTINGS, ZONE, Api
 
 PATH = "/v1/zones/example.org"

@@ -14,7 +14,7 @@ from node.probe.hosts.resolver import AddressAnswer
 from node.state.apply.tokens import TOKEN
 from node.state.model.command import PutService
 from node.state.model.command_types import ApiToken
-from node.state.state import addresses_of
+from node.state.publishers import addresses_of
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, A
 from tests.support.api.fake_cluster import WWW, ZONE, Api, FakeCluster, service

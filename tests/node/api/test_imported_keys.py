@@ -14,17 +14,8 @@ from node.zone.dnssec.key_algorithms import P256, RSASHA256
 from node.zone.dnssec.keys import Keyring
 from node.zone.dnssec.signer import Nsec3Settings, Signer, hashed_owner
 from node.zone.name import from_text, to_text
-from node.zone.rrset import (
-    DNSKEY,
-    NSEC3,
-    NSEC3PARAM,
-    RRSIG,
-    SIGNING_STATE,
-    RRset,
-    make_rrset,
-    rdata_to_text,
-    type_to_text,
-)
+from node.zone.rdata_text import rdata_to_text
+from node.zone.rrset import DNSKEY, NSEC3, NSEC3PARAM, RRSIG, SIGNING_STATE, RRset, make_rrset, type_to_text
 from node.zone.zone import Replacement, Zone, with_changes
 from tests.support.api.authentication import bearer, with_token
 from tests.support.api.fake_cluster import NOW_MS, Api, FakeCluster

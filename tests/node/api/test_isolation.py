@@ -511,7 +511,7 @@ def test_one_entry_has_few_events_about_records() -> None:
 
 def test_a_busy_zone_leaves_the_removed_records_of_others(monkeypatch: pytest.MonkeyPatch) -> None:
     """A push target would keep such a record for ever."""
-    monkeypatch.setattr(draft, "REMOVED_RECORDS_MAX", 10)
+    monkeypatch.setattr("node.state.removed_records.REMOVED_RECORDS_MAX", 10)
     cluster = TenantCluster()
     accept(cluster, TARGET.put(Target("knot", "rfc2136", "192.0.2.54:53", (CORP, TENANT), records="all")))
     accept(cluster, put_records("corp.test", "mail.corp.test", "A", "192.0.2.1"))

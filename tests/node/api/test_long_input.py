@@ -33,7 +33,7 @@ from node.util import cancellation, passwords
 from node.util.addresses import parse_url
 from node.zone.files import zone_file_entries
 from node.zone.files.zone_file_entries import GENERATE_CHARACTERS_MAX
-from node.zone.rrset import RDATA_CHARACTERS_MAX
+from node.zone.rdata_text import RDATA_CHARACTERS_MAX
 from tests.support.api.fake_cluster import Api, FakeCluster, service
 from tests.support.api.forms import fields
 from tests.support.api.tokens import ADMIN, SECRET, bearer, digest_of

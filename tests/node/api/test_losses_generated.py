@@ -24,7 +24,8 @@ from node.state.model.command import Seed
 from node.state.name_server_index import with_server_index
 from node.state.state import State
 from node.zone.name import format_name
-from node.zone.rrset import RRset, rdata_to_text, split_records, type_to_text
+from node.zone.rdata_text import rdata_to_text
+from node.zone.rrset import RRset, split_records, type_to_text
 from raft.formats import FORMAT
 from tests.support.api.every_interface import (
     CHILD,

@@ -14,7 +14,8 @@ from node.cluster.delegation_checks import RETRY_S
 from node.cluster.delegation_queries import compare_keys
 from node.zone.dnssec.keys import Keyring
 from node.zone.name import from_text
-from node.zone.rrset import DS, rdata_to_text
+from node.zone.rdata_text import rdata_to_text
+from node.zone.rrset import DS
 from tests.support.api.fake_cluster import Api
 from tests.support.api.internet import NEW, ONE, OTHER, PARENT, TWO, Internet, set_nodes
 

@@ -11,7 +11,8 @@ from node.state.model.command import ChangeZone, DeleteZone, PutService, PutZone
 from node.state.model.command_types import DeleteRRset, PutRRset
 from node.state.state import Accepted
 from node.zone.name import from_text, relative_text
-from node.zone.rrset import MX, TXT, A, make_rrset, rdata_from_input, rdata_from_text, type_from_text
+from node.zone.rdata_text import rdata_from_input, rdata_from_text
+from node.zone.rrset import MX, TXT, A, make_rrset, type_from_text
 from tests.support.api.fake_cluster import SETTINGS, ZONE, FakeCluster, service
 from tests.support.wait import wait_until
 

@@ -24,6 +24,7 @@ from node.state.apply.push_targets import TARGET
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.changes.plan import DesiredState, encode
 from node.state.changes.staging import ENTRY_RRSETS_MAX
+from node.state.event_queries import newest_events
 from node.state.model.class_types import ChangeClassRRset, ClientClass
 from node.state.model.command import BatchCommand, ChangeZone, DeleteService, DeleteZone, PutService, PutZone
 from node.state.model.command_types import (
@@ -36,7 +37,7 @@ from node.state.model.command_types import (
 )
 from node.state.model.secondary_types import SecondaryZone
 from node.state.model.token_scopes import covers
-from node.state.state import Accepted, ZoneView, newest_events
+from node.state.state import Accepted, ZoneView
 from node.state.zone_view import update_view
 from node.zone.catalog import Catalog
 from node.zone.lease import LeaseKey

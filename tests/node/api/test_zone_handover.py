@@ -199,7 +199,7 @@ def test_etcd_watch_does_not_skip_a_hidden_deletion(api: Api, offset: int, text:
 
 
 def test_forgotten_zone_reveals_no_history(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(draft, "DELETED_ZONES_MAX", 2)
+    monkeypatch.setattr("node.state.zone_lifetimes.DELETED_ZONES_MAX", 2)
     commit(api, DELETE)
     for name in map(from_text, ("a.test", "b.test")):
         commit(api, BatchCommand((PutZone(name, SETTINGS), DeleteZone(name))))

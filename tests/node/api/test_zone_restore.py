@@ -57,7 +57,8 @@ from node.zone.check import check_zone
 from node.zone.dnssec.keys import Keyring
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, format_name, from_text
-from node.zone.rrset import CNAME, DNSKEY, DS, NS, SOA, A, RRset, rdata_from_input, type_from_text
+from node.zone.rdata_text import rdata_from_input
+from node.zone.rrset import CNAME, DNSKEY, DS, NS, SOA, A, RRset, type_from_text
 from node.zone.serial import is_newer
 from tests.support.api.dnssec import sign
 from tests.support.api.fake_cluster import KEYRING, NOW_MS, SETTINGS, SITES, WWW, ZONE, Api

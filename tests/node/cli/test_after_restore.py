@@ -17,7 +17,8 @@ from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
 from node.zone.catalog import Catalog
 from node.zone.name import from_text
-from node.zone.rrset import SOA, make_rrset, rdata_from_text
+from node.zone.rdata_text import rdata_from_text
+from node.zone.rrset import SOA, make_rrset
 from node.zone.serial import MODULUS, is_newer
 from node.zone.zone import soa_with_serial
 from tests.node.cli.fake import Serve

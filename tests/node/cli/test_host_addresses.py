@@ -6,7 +6,7 @@ import pytest
 
 from node.probe.history import History
 from node.state.model.command_types import WithdrawnVote, WithdrawVotes
-from node.state.state import published_addresses
+from node.state.publishers import published_addresses
 from node.zone.name import from_text
 from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.forms import send

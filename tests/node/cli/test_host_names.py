@@ -6,9 +6,10 @@ import pytest
 
 from node.api_types.builders.services import service_row
 from node.monitoring.host_problems import PENDING_MS_MAX, SPREAD_MS_MAX, find_host_problems
+from node.state.event_queries import entry_time_ms
 from node.state.model.command import AddressReport, ReportAddresses
 from node.state.model.command_types import WithdrawnVote, WithdrawVotes
-from node.state.state import Accepted, ZoneView, entry_time_ms
+from node.state.state import Accepted, ZoneView
 from node.state.zone_view import update_view
 from node.zone.name import from_text
 from tests.support.api.fake_cluster import Api, FakeCluster

@@ -15,7 +15,8 @@ from node.monitoring.context import Token
 from node.state.apply.quotas import QUOTA
 from node.state.model.quota_types import Quota
 from node.zone.name import from_text
-from node.zone.rrset import AAAA, A, rdata_to_text
+from node.zone.rdata_text import rdata_to_text
+from node.zone.rrset import AAAA, A
 from raft.proposal import NotCommitted
 from tests.support.api.fake_cluster import ZONE, Api, FakeCluster
 from tests.support.api.server import SETTINGS, serve

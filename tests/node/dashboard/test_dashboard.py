@@ -15,7 +15,8 @@ from node.push.errors import PushError
 from node.state.model.command import PutZone
 from node.state.model.command_types import EndpointKey, ReportNode, SetOverrides
 from node.zone.name import from_text
-from node.zone.rrset import A, make_rrset, rdata_from_text
+from node.zone.rdata_text import rdata_from_text
+from node.zone.rrset import A, make_rrset
 from raft.proposal import NotCommitted
 from tests.support.api.fake_cluster import SETTINGS, WWW, ZONE, Api, FakeCluster
 from tests.support.api.forms import SERVICE, fields, send

@@ -11,7 +11,8 @@ from node.dashboard.record_fields import field_values, read_data
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
-from node.zone.rrset import A, make_rrset, rdata_from_text, type_from_text
+from node.zone.rdata_text import rdata_from_text
+from node.zone.rrset import A, make_rrset, type_from_text
 from tests.support.api.fake_cluster import ZONE, Api
 from tests.support.api.forms import fields, hidden, send
 from tests.support.api.pages import text

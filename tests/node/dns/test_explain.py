@@ -47,7 +47,8 @@ from node.state.snapshot import dump, load
 from node.state.state import Applied, State
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
-from node.zone.rrset import AAAA, CNAME, TXT, A, make_rrset, rdata_from_text, rdata_to_text
+from node.zone.rdata_text import rdata_from_text, rdata_to_text
+from node.zone.rrset import AAAA, CNAME, TXT, A, make_rrset
 from tests.support.dns.classes import EU, OFFICE, OTHER, by_site
 from tests.support.state.classes import SIGN, for_class, with_classes
 from tests.support.state.hosts import put_alias, unchecked

@@ -24,7 +24,8 @@ from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.tcp import StreamSettings
 from node.dns.transfer import ixfr
 from node.zone.name import Name, from_text, to_text
-from node.zone.rrset import RRSIG, SOA, TXT, A, make_rrset, rdata_from_text, rdata_to_text, type_to_text
+from node.zone.rdata_text import rdata_from_text, rdata_to_text
+from node.zone.rrset import RRSIG, SOA, TXT, A, make_rrset, type_to_text
 from node.zone.zone import Replacement, Zone, new_zone, with_changes
 from tests.support.dns.log import KEYS, ZONE, Log
 from tests.support.dns.server import read_frame, serve

@@ -39,6 +39,7 @@ from node.state.model.zone_settings import zone_settings
 from node.zone.dnssec.keys import NO_KEYRING, Keyring
 from node.zone.grant import grant_from_text
 from node.zone.name import from_text
+from node.zone.rdata_text import rdata_from_text
 from node.zone.rrset import (
     ALIAS,
     ANY,
@@ -49,7 +50,6 @@ from node.zone.rrset import (
     SOA,
     RRset,
     make_rrset,
-    rdata_from_text,
     type_from_text,
     with_comments,
 )

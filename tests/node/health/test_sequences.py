@@ -22,7 +22,8 @@ from node.state.model.command import (
     ZoneSettings,
 )
 from node.state.model.command_types import ApplySchedule, ClearOverrides, EndHolds, SetOverrides
-from node.state.state import Accepted, EndpointState, Event, State, record_values
+from node.state.publishers import record_values
+from node.state.state import Accepted, EndpointState, Event, State
 from node.zone.name import Name, from_text, to_text
 from tests.support.state.services import ONE, TWO
 from tests.support.state.strategies import WWW, ZONE, TimedState, endpoint_keys

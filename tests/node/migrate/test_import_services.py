@@ -16,7 +16,8 @@ from node.state import kinds
 from node.state.apply.classes import CLASS
 from node.state.model.class_types import ClientClass
 from node.zone.name import from_text
-from node.zone.rrset import CNAME, SOA, TXT, A, rdata_to_text
+from node.zone.rdata_text import rdata_to_text
+from node.zone.rrset import CNAME, SOA, TXT, A
 from tests.support.api.fake_cluster import FakeCluster
 from tests.support.cli.results import RunCommands
 from tests.support.import_sources import HEAD

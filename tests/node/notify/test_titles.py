@@ -7,10 +7,11 @@ from node.health.fail_open import FailOpen
 from node.health.service import Endpoint
 from node.notify.links import make_link
 from node.notify.mail import build_message
+from node.state.event_queries import newest_events
 from node.state.model.command import PutService
 from node.state.model.command_types import EndpointKey, ReportProblem, SetMaintenance, SetOverrides
 from node.state.notification import Notification, local_event
-from node.state.state import Event, newest_events
+from node.state.state import Event
 from node.state.texts.events import event_text
 from node.state.texts.sentences import describe_event
 from tests.node.notify.world import MAIL

@@ -16,7 +16,8 @@ from node.state.model.command import ChangeZone, ClearVotes, PutZone
 from node.state.model.command_types import PutRRset
 from node.util.egress import is_own_address
 from node.zone.name import from_text
-from node.zone.rrset import A, make_rrset, rdata_from_input
+from node.zone.rdata_text import rdata_from_input
+from node.zone.rrset import A, make_rrset
 from tests.support.ports import needs_ipv6
 from tests.support.probe.probers import run_probers, vote_commands
 from tests.support.probe.virtual_time import ALONE, REFUSED, SILENT, UNTRIED, ZONE, World, service, until

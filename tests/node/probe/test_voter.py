@@ -25,7 +25,8 @@ from node.state.model.command_types import EndpointKey, PutRRset, SetOverrides, 
 from node.state.service_explanation import explain_service
 from node.state.state import Accepted
 from node.zone.name import from_text
-from node.zone.rrset import make_rrset, rdata_from_input
+from node.zone.rdata_text import rdata_from_input
+from node.zone.rrset import make_rrset
 from raft.proposal import Committed
 from tests.support.probe.probers import run_probers
 from tests.support.probe.resolvers import StubResolver

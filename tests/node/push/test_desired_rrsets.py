@@ -309,7 +309,7 @@ def test_deleted_zone_is_left_alone_once_the_target_no_longer_gets_it(fields: di
 
 def test_too_many_removed_records_make_target_partial(monkeypatch: pytest.MonkeyPatch) -> None:
     """Until an operator refreshes it."""
-    monkeypatch.setattr("node.state.draft.REMOVED_RECORDS_MAX", 4)
+    monkeypatch.setattr("node.state.removed_records.REMOVED_RECORDS_MAX", 4)
     log = Log(TARGET.put(target(records="all")), zones=True)
     for number in range(6):
         log.do(ChangeZone(ZONE, (PutRRset(rrset("busy", "TXT", str(number))),)))
@@ -322,11 +322,11 @@ def test_too_many_removed_records_make_target_partial(monkeypatch: pytest.Monkey
 
 def test_import_into_large_zone_makes_target_partial(monkeypatch: pytest.MonkeyPatch) -> None:
     """A comparison would take longer than an election timeout."""
-    monkeypatch.setattr("node.state.draft.REMOVED_RECORDS_MAX", 2)
+    monkeypatch.setattr("node.state.removed_records.REMOVED_RECORDS_MAX", 2)
     log = Log(TARGET.put(target(records="all")), zones=True)
     log.do(*step("static", 1), *step("static", 2), *step("static", 3))
     for limit, is_forgotten in ((100, False), (3, True)):
-        monkeypatch.setattr("node.state.draft.COMPARED_RRSETS_MAX", limit)
+        monkeypatch.setattr("node.state.removed_records.COMPARED_RRSETS_MAX", limit)
         change = PutRRset(rrset(f"new{limit}", "A", "192.0.2.9"))
         log.do(StageImport("i", ZONE, 0, (change,)), CommitImport(ZONE, "i", 1))
         assert log.state.deliveries.get("far", Delivery()).forgotten == is_forgotten

@@ -16,10 +16,10 @@ from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.settings import PusherSettings
 from node.state.apply.push_targets import TARGET
-from node.state.draft import REMOVED_RECORDS_MAX
 from node.state.exposure import find_exposure
 from node.state.model.command import ChangeZone, Command, DeleteService, PutEndpoint, PutService, PutZone
 from node.state.model.command_types import PushedOver, PutRRset, ReportPush, Target
+from node.state.removed_records import REMOVED_RECORDS_MAX
 from node.zone.name import from_text
 from node.zone.rrset import RRset
 from raft.proposal import NotCommitted, Outcome

@@ -47,7 +47,8 @@ from node.zone.budget import LIMITED_STEPS_MAX
 from node.zone.check import check_zone
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
-from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, DNSKEY, NSEC, RRSIG, SOA, A, RRset, rdata_to_text
+from node.zone.rdata_text import rdata_to_text
+from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, DNSKEY, NSEC, RRSIG, SOA, A, RRset
 from tests.support.dns.answer_table import AnswerTable, packet
 from tests.support.dns.validator import validate
 from tests.support.dns.zones import ask, lines, query

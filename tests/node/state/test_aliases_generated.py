@@ -39,10 +39,12 @@ from node.state.model.command_types import (
     SignZone,
 )
 from node.state.model.secondary_types import FinishRefresh, PromoteZone, SecondaryZone
-from node.state.state import Accepted, State, find_publisher, get_publisher, record_values
+from node.state.publishers import find_publisher, get_publisher, record_values
+from node.state.state import Accepted, State
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, format_name, from_text
-from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, DNAME, NS, SOA, A, RRset, rdata_to_text
+from node.zone.rdata_text import rdata_to_text
+from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, DNAME, NS, SOA, A, RRset
 from node.zone.zone import Zone
 from tests.support.state import signing
 from tests.support.state.commands import restored

@@ -46,7 +46,8 @@ from node.state.state import Accepted, Refused
 from node.zone.check import check_zone
 from node.zone.lease import LeaseKey
 from node.zone.name import ROOT, from_text
-from node.zone.rrset import SOA, BadRdata, rdata_from_input, rdata_to_text, served_rrset
+from node.zone.rdata_text import rdata_from_input, rdata_to_text
+from node.zone.rrset import SOA, BadRdata, served_rrset
 from tests.support.dns.classes import OFFICE, OTHER, Server, put, question
 from tests.support.state.classes import SIGN, for_class
 from tests.support.state.hosts import HostCluster, pool, put_alias

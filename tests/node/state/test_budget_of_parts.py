@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from node.health.check import Check
 from node.health.service import Endpoint, Service
-from node.state import draft
 from node.state.apply import leases
 from node.state.apply.overrides import due_publishers
 from node.state.apply.push_targets import TARGET
@@ -106,7 +105,7 @@ def test_search_for_removed_records_counts_empty_names(monkeypatch: pytest.Monke
     applied = apply_limited(state, DeleteZone(ZONE))
     assert applied.steps > len(state.zones[ZONE].nodes) // 2
     assert len(applied.state.deliveries["a"].removed_records) == 100
-    monkeypatch.setattr(draft, "_ALWAYS_SEARCHED_NAMES_MAX", 1_000)
+    monkeypatch.setattr("node.state.removed_records._ALWAYS_SEARCHED_NAMES_MAX", 1_000)
     monkeypatch.setattr(budget, "LIMITED_STEPS_MAX", 5_000)
     applied = apply_counting_calls(state, limited_entry(DeleteZone(ZONE)), KEYRING)
     assert ZONE not in applied.state.zones

@@ -6,12 +6,13 @@ from msgspec.structs import replace
 from node.api.waiting.zones import has_stale_publishers
 from node.health.service import ENDPOINTS_MAX, HOST_NAMES_MAX, HostName, endpoint_key
 from node.push.desired_rrsets import desired_rrsets, latest_change_index
-from node.state import backup, snapshot
+from node.state import snapshot
 from node.state.apply.classes import CLASS
 from node.state.apply.health_evaluation import names_without_records
 from node.state.apply.overrides import due_publishers
 from node.state.apply.push_targets import TARGET
 from node.state.apply.quotas import QUOTA
+from node.state.apply.restore import pieces_for_log
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.changes.audit import read_changes
 from node.state.changes.plan import DesiredState, make_plan
@@ -46,7 +47,8 @@ from node.state.model.command_types import (
 )
 from node.state.model.quota_types import Quota
 from node.state.model.secondary_types import FinishRefresh, SecondaryZone
-from node.state.state import State, ZoneView, answering_publisher, published_addresses
+from node.state.publishers import answering_publisher, published_addresses
+from node.state.state import State, ZoneView
 from node.state.texts.problems import describe_host_problem
 from node.state.zone_view import find_readable_entry, update_view
 from node.zone.lease import LeaseKey
@@ -767,7 +769,7 @@ def test_later_change_does_not_end_the_wait_for_the_followers_of_an_earlier_one(
 def test_a_restored_cluster_keeps_addresses_and_follows_its_zones(aliased):
     aliased.do(record(ORIGIN, "A", TWO))
     aliased.do(alias(WWW, ORIGIN))
-    pieces = tuple(backup.pieces_for_log(snapshot.dump(aliased.state)))
+    pieces = tuple(pieces_for_log(snapshot.dump(aliased.state)))
     members = aliased.state.members
     aliased.state = State(format=FORMAT)
     aliased.do(StartRestore("sum", members, 1, 100))

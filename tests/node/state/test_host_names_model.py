@@ -27,7 +27,8 @@ from node.state.model.command import (
     PutZone,
     StageImport,
 )
-from node.state.state import AliasState, State, get_publisher, has_publisher, iter_publishers
+from node.state.publishers import get_publisher, has_publisher, iter_publishers
+from node.state.state import AliasState, State
 from node.zone.name import Name, format_name, from_text
 from node.zone.rrset import AAAA, CNAME, A, make_rrset
 from node.zone.zone import Replacement, with_changes

@@ -12,10 +12,12 @@ from node.health.hosts import pack_address
 from node.health.service import Endpoint, HostName, IpAddress, Service
 from node.monitoring.service_problems import find_service_problems
 from node.state.endpoints import why_needed
+from node.state.event_queries import newest_events
 from node.state.model.command import ChangeZone, PutService, PutZone, ZoneSettings
 from node.state.model.command_types import PutRRset, SetOverrides, WithdrawnVote, WithdrawVotes
+from node.state.publishers import record_values
 from node.state.service_explanation import explain_service
-from node.state.state import ServiceState, newest_events, record_values
+from node.state.state import ServiceState
 from node.state.texts.events import event_text
 from node.state.texts.titles import write_title
 from node.zone.name import from_text

@@ -10,7 +10,7 @@ from node.api.http.http_types import Identity
 from node.api.http.problem_details import Problem
 from node.state import snapshot
 from node.state.all_kinds import KINDS, changes
-from node.state.backup import pieces_for_log
+from node.state.apply.restore import pieces_for_log
 from node.state.changes.audit_log import find_entry
 from node.state.changes.comparison import compare
 from node.state.changes.plan import DesiredState, Plan, make_plan

@@ -31,7 +31,8 @@ from node.state.model.zone_settings import zone_settings
 from node.state.state import Accepted, Lease, Refused
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
-from node.zone.rrset import AAAA, DS, MX, NS, TXT, A, RRset, rdata_from_text
+from node.zone.rdata_text import rdata_from_text
+from node.zone.rrset import AAAA, DS, MX, NS, TXT, A, RRset
 from tests.support.state.commands import SHOP, accept, refusal
 from tests.support.state.hosts import put_alias
 from tests.support.state.machine import SETTINGS, WWW, ZONE, MemoryCluster, rrset, service

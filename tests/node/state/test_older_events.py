@@ -3,10 +3,11 @@
 import pytest
 
 from node.state.changes.older_events import iter_kept_events
+from node.state.event_queries import newest_events
 from node.state.model.command import ChangeZone, PutZone
 from node.state.model.command_types import PutRRset
 from node.state.snapshot import dump, load
-from node.state.state import ZoneView, newest_events
+from node.state.state import ZoneView
 from node.state.zone_view import update_view
 from node.zone.name import from_text
 from tests.support.state.machine import SETTINGS, ZONE, MemoryCluster, rrset

@@ -20,7 +20,8 @@ from node.state.model.secondary_types import (
     SerialConfirmation,
     UpdateTimers,
 )
-from node.state.state import ZoneView, is_served
+from node.state.state import ZoneView
+from node.state.zone_queries import is_served
 from node.state.zone_view import update_view
 from node.zone.catalog import Catalog
 from node.zone.lease import LeaseKey

@@ -23,8 +23,9 @@ from node.state.model.command import (
     StageImport,
 )
 from node.state.model.command_types import PutRRset, Target
+from node.state.publishers import has_publisher
 from node.state.snapshot import BadState, digest, dump, load
-from node.state.state import State, has_publisher
+from node.state.state import State
 from node.zone.name import from_text
 from node.zone.rrset import RRSIG, SOA, TXT, A, RRset
 from raft.formats import FORMAT

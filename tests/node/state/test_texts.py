@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from node.notify.alarms import Alarm, alarm_event
 from node.state.apply.classes import CLASS
 from node.state.apply.push_targets import TARGET
-from node.state.draft import DELEGATED
+from node.state.delegations import DELEGATED
 from node.state.model import command as commands
 from node.state.model import command_types
 from node.state.model.class_types import DeleteClassMap, PutClassMap

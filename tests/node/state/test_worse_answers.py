@@ -8,7 +8,7 @@ from node.health.fail_open import FailOpen
 from node.health.flap_damping import Failback
 from node.health.hosts import pack_address
 from node.health.service import Endpoint, HostName, IpAddress, Service
-from node.state import backup
+from node.state.apply.restore import _rows_problem
 from node.state.endpoints import current_selection
 from node.state.machine import apply_entry
 from node.state.model.command import (
@@ -471,7 +471,7 @@ def test_addresses_of_a_replaced_host_name_stay() -> None:
 def test_backup_has_replaced_endpoints() -> None:
     cluster = make_cluster((ONE,))
     cluster.do(redefined(cluster, endpoints=endpoints(TWO)))
-    assert backup._rows_problem(cluster.state.services[WWW]) is None
+    assert _rows_problem(cluster.state.services[WWW]) is None
 
 
 def test_replaced_family_keeps_records() -> None:

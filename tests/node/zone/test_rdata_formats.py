@@ -8,7 +8,8 @@ from node.state.model.command import ChangeZone, PutZone, StageImport
 from node.state.model.command_types import AddRdatas, PutRRset
 from node.state.state import Refused
 from node.zone.name import ROOT, from_text
-from node.zone.rrset import NSEC3PARAM, RRset, rdata_from_text, rdata_problem, type_from_text
+from node.zone.rdata_text import rdata_from_text
+from node.zone.rrset import NSEC3PARAM, RRset, rdata_problem, type_from_text
 from tests.support.state.machine import SETTINGS, ZONE, seeded
 
 RECORDS = (

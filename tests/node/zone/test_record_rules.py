@@ -6,8 +6,9 @@ from node.zone.check import check_zone
 from node.zone.contact import contact_problem, extract_address
 from node.zone.files.zone_file import parse
 from node.zone.name import from_text
+from node.zone.rdata_text import rdata_from_text, rdata_to_text
 from node.zone.record_rules import record_problem
-from node.zone.rrset import CAA, TXT, RRset, rdata_from_text, rdata_to_text, type_from_text
+from node.zone.rrset import CAA, TXT, RRset, type_from_text
 from tests.support.zone.odd_records import iter_odd_records
 
 ZONE = from_text("example.org")

@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.zone.name import from_text
+from node.zone.rdata_text import rdata_from_input, rdata_from_text, rdata_from_wire, rdata_to_text
 from node.zone.rrset import (
     CNAME,
     MX,
@@ -19,10 +20,6 @@ from node.zone.rrset import (
     lowercase_names,
     make_rrset,
     names_in,
-    rdata_from_input,
-    rdata_from_text,
-    rdata_from_wire,
-    rdata_to_text,
     rrset_problem,
     type_from_text,
     type_to_text,

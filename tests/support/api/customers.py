@@ -5,7 +5,8 @@ from node.health.service import Endpoint, Service, parse_endpoint
 from node.state.model.command import BatchCommand, PutService, PutZone
 from node.state.state import Accepted
 from node.zone.name import from_text
-from node.zone.rrset import make_rrset, rdata_from_text, rdata_texts, type_from_text
+from node.zone.rdata_text import rdata_from_text, rdata_texts
+from node.zone.rrset import make_rrset, type_from_text
 from tests.support.api.fake_cluster import SETTINGS, FakeCluster
 
 BLUE = "198.51.100.10"

@@ -42,7 +42,8 @@ from node.state.model.secondary_types import SecondaryZone
 from node.state.state import Accepted, State
 from node.zone.dnssec.keys import ZoneKey
 from node.zone.name import ROOT, Name, from_text, iter_ancestors
-from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
+from node.zone.rdata_text import rdata_from_text
+from node.zone.rrset import RRset, make_rrset, type_from_text
 from tests.support.api.fake_cluster import KEYRING, NOW_MS, SEED, SETTINGS, FakeCluster
 from tests.support.api.tokens import bearer
 from tests.support.api.users import password_hash

@@ -1,7 +1,8 @@
 """RRsets for tests of the API."""
 
 from node.zone.name import from_text
-from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
+from node.zone.rdata_text import rdata_from_text
+from node.zone.rrset import RRset, make_rrset, type_from_text
 from tests.support.api.fake_cluster import ZONE
 
 

@@ -12,7 +12,8 @@ from node.dns.query_types import QueryClient, RespondSettings, Send, View
 from node.dns.respond import respond
 from node.zone.files.zone_file import parse
 from node.zone.name import Name, from_text, to_text
-from node.zone.rrset import RRset, rdata_to_text, type_from_text, type_to_text
+from node.zone.rdata_text import rdata_to_text
+from node.zone.rrset import RRset, type_from_text, type_to_text
 from node.zone.zone import Zone, new_zone
 
 SOA_LINE = "@ 300 IN SOA ns1 hostmaster 1 7200 900 1209600 60\n@ NS ns1\nns1 A 192.0.2.1\n"

@@ -38,7 +38,8 @@ from node.zone.dnssec.key_algorithms import BY_NUMBER
 from node.zone.dnssec.keys import ZoneKey
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, format_name, from_text
-from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
+from node.zone.rdata_text import rdata_from_text
+from node.zone.rrset import RRset, make_rrset, type_from_text
 from raft.consensus.pysyncobj_adapter import REGULAR
 from tests.support.kind_examples import EXAMPLES
 from tests.support.releases.files import KEYRING, apply_record

@@ -16,9 +16,10 @@ from node.imports.zone_restore import ZoneRestore
 from node.state.all_kinds import KINDS
 from node.state.apply.members import MemberNote, encode_note
 from node.state.apply.quotas import QUOTA
+from node.state.apply.restore import pieces_for_log
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.apply.signing import signing_work
-from node.state.backup import BackupReader, iter_pieces, make_header, pieces_for_log
+from node.state.backup import BackupReader, iter_pieces, make_header
 from node.state.backup import encode as encode_backup
 from node.state.model.command import (
     AddressReport,

@@ -16,7 +16,7 @@ from node.state.apply import classes, hosts, leases, signing, tokens, zones
 from node.state.apply.deduplication import NODE_REQUESTS_MAX
 from node.state.apply.votes import VOTES_MAX
 from node.state.changes import audit, audit_log
-from node.state.draft import REMOVED_RECORDS_MAX, REPEATED_EVENTS_MAX
+from node.state.draft import REPEATED_EVENTS_MAX
 from node.state.model import token_scopes
 from node.state.model.class_types import ChangeClassRRset, ClientClass
 from node.state.model.command import (
@@ -51,6 +51,7 @@ from node.state.model.command_types import (
 )
 from node.state.model.quota_types import Quota
 from node.state.model.secondary_types import SecondaryZone
+from node.state.removed_records import REMOVED_RECORDS_MAX
 from node.state.shares import RESERVE_DIVISOR
 from node.state.state import State
 from node.zone import address_hints

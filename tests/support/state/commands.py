@@ -1,6 +1,7 @@
 """Applies and undoes commands, and restores the State."""
 
 from node.state import backup
+from node.state.apply.restore import pieces_for_log
 from node.state.changes.audit_log import find_entry
 from node.state.changes.undo import plan_undo
 from node.state.model.command import BatchCommand, Command, RestorePieces, StartRestore
@@ -25,7 +26,7 @@ def refusal(cluster: MemoryCluster, command: Command) -> str:
 
 def restored(state: State) -> State:
     other = MemoryCluster()
-    pieces = tuple(backup.pieces_for_log(backup.iter_pieces(state)))
+    pieces = tuple(pieces_for_log(backup.iter_pieces(state)))
     accept(other, StartRestore("sum", state.members, 1, 100), RestorePieces("sum", 0, pieces))
     return other.state
 

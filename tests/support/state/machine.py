@@ -36,7 +36,8 @@ from node.state.model.command_types import (
 from node.state.state import Applied, State
 from node.zone.dnssec.keys import NO_KEYRING, Keyring
 from node.zone.name import Name, from_text
-from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
+from node.zone.rdata_text import rdata_from_text
+from node.zone.rrset import RRset, make_rrset, type_from_text
 from raft.formats import FORMAT
 from tests.support.state.hosts import put_alias, unvalidated
 

@@ -1,7 +1,8 @@
 """Records as a plan takes them."""
 
 from node.zone.name import from_text
-from node.zone.rrset import A, RRset, make_rrset, rdata_from_text
+from node.zone.rdata_text import rdata_from_text
+from node.zone.rrset import A, RRset, make_rrset
 
 ZONE = from_text("example.org")
 

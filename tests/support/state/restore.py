@@ -2,7 +2,8 @@
 
 from collections.abc import Sequence
 
-from node.state.backup import iter_pieces, pieces_for_log
+from node.state.apply.restore import pieces_for_log
+from node.state.backup import iter_pieces
 from node.state.model.command import Member, RestorePieces, StartRestore
 from node.state.state import Accepted, State
 from node.zone.dnssec.keys import NO_KEYRING, Keyring

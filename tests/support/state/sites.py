@@ -7,11 +7,12 @@ from node.api_types.problems import StatusProblem
 from node.dns.explain import explain
 from node.health.service import IpAddress
 from node.health.terms import OverrideKind
+from node.state.event_queries import newest_events
 from node.state.explanation_types import ServiceHealth
 from node.state.model.command import CastVotes, HealthVote
 from node.state.model.command_types import EndpointKey, SetOverrides
 from node.state.service_health import assess_service
-from node.state.state import Event, ServiceState, newest_events
+from node.state.state import Event, ServiceState
 from node.zone.name import from_text
 from node.zone.rrset import A
 from tests.support.state.hosts import NODES, HostCluster, pool

@@ -4,7 +4,8 @@ import random
 from collections.abc import Iterator
 
 from node.zone.name import ROOT
-from node.zone.rrset import rdata_from_text, rdata_problem, type_from_text
+from node.zone.rdata_text import rdata_from_text
+from node.zone.rrset import rdata_problem, type_from_text
 
 _SIGNATURE = "A 13 2 60 20300101000000 20200101000000 1 a.test. AQIDBA=="
 _DIGEST = f"1 13 2 {'ab' * 32}"

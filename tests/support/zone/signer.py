@@ -4,7 +4,8 @@ from node.zone.dnssec.key_algorithms import P256
 from node.zone.dnssec.keys import Keyring
 from node.zone.dnssec.signer import Signer
 from node.zone.name import Name, from_text
-from node.zone.rrset import DNAME, DNSKEY, DS, NS, NSEC3PARAM, SOA, TXT, A, RRset, make_rrset, rdata_from_text
+from node.zone.rdata_text import rdata_from_text
+from node.zone.rrset import DNAME, DNSKEY, DS, NS, NSEC3PARAM, SOA, TXT, A, RRset, make_rrset
 from node.zone.zone import Replacement, Zone, new_zone
 
 APEX = from_text("example.com.")

@@ -19,7 +19,8 @@ from node.dns.server.notify import NotifySender, NotifySettings
 from node.dns.server.requester import Requester
 from node.dns.server.secondary_monitor import SecondaryMonitor
 from node.dns.sockets import ListenAddress
-from node.state.state import State, is_loaded
+from node.state.state import State
+from node.state.zone_queries import is_loaded
 from node.util.egress import EgressPolicy
 from node.util.faults import faults
 from node.zone.name import from_text

@@ -13,20 +13,8 @@ from hypothesis import strategies as st
 from node.state.state import Changed
 from node.zone.dnssec.name_hash import hash_label
 from node.zone.name import Name, from_labels, from_text, iter_ancestors, iter_labels
-from node.zone.rrset import (
-    ANY,
-    CAA,
-    DNAME,
-    DNSKEY,
-    NS,
-    NSEC3PARAM,
-    SOA,
-    A,
-    RRset,
-    make_rrset,
-    rdata_to_text,
-    type_from_text,
-)
+from node.zone.rdata_text import rdata_to_text
+from node.zone.rrset import ANY, CAA, DNAME, DNSKEY, NS, NSEC3PARAM, SOA, A, RRset, make_rrset, type_from_text
 from node.zone.zone import Replacement, Zone, new_zone
 from tests.node.dns.signed_zones import Elsewhere, signer
 from tests.support.dns.answer_table import AnswerTable, packet

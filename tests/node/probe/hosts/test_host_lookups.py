@@ -20,7 +20,7 @@ from node.probe.shares import current_share, is_limited_check
 from node.probe.trials import Trial
 from node.state.model.command import AddressReport, ClearVotes, DeleteService, PutZone, ReportAddresses
 from node.state.model.zone_settings import ZoneSettings
-from node.state.state import addresses_of, published_addresses
+from node.state.publishers import addresses_of, published_addresses
 from node.util.egress import EgressPolicy
 from node.util.faults import faults
 from node.zone.name import from_text

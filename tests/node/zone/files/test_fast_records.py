@@ -14,7 +14,8 @@ from hypothesis import strategies as st
 from node.zone.files.fast_records import PlainReader, plain_address, plain_text
 from node.zone.files.zone_file import BadZoneFile, parse
 from node.zone.name import Name, from_text
-from node.zone.rrset import rdata_from_text, type_from_text
+from node.zone.rdata_text import rdata_from_text
+from node.zone.rrset import type_from_text
 
 ORIGIN = from_text("example.com")
 

@@ -13,7 +13,8 @@ from node.zone.files.zone_file import (
 )
 from node.zone.files.zone_file_entries import ENTRY_CHARACTERS_MAX
 from node.zone.name import from_labels, from_text, iter_labels, to_text
-from node.zone.rrset import TXT, A, make_rrset, rdata_from_text, rdata_to_text, type_to_text
+from node.zone.rdata_text import rdata_from_text, rdata_to_text
+from node.zone.rrset import TXT, A, make_rrset, type_to_text
 
 ORIGIN = from_text("example.com")
 SOA = "SOA ns h 1 2 3 4 60\n"

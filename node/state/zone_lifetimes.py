@@ -1,0 +1,99 @@
+"""The lifetimes of zones, and the serials with which a zone continues after a deleted one of its name."""
+
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from node.state.state import State, ZoneLifetime
+from node.zone import serial as serials
+from node.zone.name import Name
+from node.zone.zone import Zone, with_serial
+
+if TYPE_CHECKING:
+    from node.state.draft import Draft
+
+DELETED_ZONES_MAX = 20_000
+"""Limit of deleted zones in ``State.zone_lifetimes``."""
+
+
+def zone_lifetime(state: State, name: Name) -> ZoneLifetime:
+    """Return the lifetime of a zone. An unknown zone may be a forgotten one, so it begins after all of those."""
+    whole = state.whole
+    return whole.zone_lifetimes.get(name, ZoneLifetime(whole.forgotten_deletion_index + 1))
+
+
+RESTORED = "restored"
+"""The only key of ``State.serial_floor``."""
+
+
+def continued_serial(state: State, name: Name, serial: int) -> int:
+    """Return ``serial`` if it is newer than those of the deleted zones of this name, else the one after theirs.
+
+    Secondaries may still have a deleted zone. One that has its serial 7 would ignore the new zone up to serial 7,
+    and then apply the changes from 7 to 8 to the records of the deleted zone.
+
+    A restored cluster does not know the zones that its backup lacked. So an unknown zone that would start at 1 starts
+    above the restore's step. Any other serial stays: with a higher one, secondaries would ignore the zone's old primary
+    after a rollback.
+    """
+    last = zone_lifetime(state, name).last_serial
+    if serial == 1 and name not in state.whole.zone_lifetimes:
+        last = state.whole.serial_floor.get(RESTORED)
+    if last is None:
+        return serial
+    # The default, 1, is newer than 2701011451. But a policy may go on from there to 2027010100, which is older.
+    return serial if serial != 1 and serials.is_newer(serial, last) else serials.add(last, 1)
+
+
+def with_continued_serial(draft: Draft, zone: Zone) -> Zone:
+    """Return a zone with its ``continued_serial``.
+
+    The serial of a secondary zone is its primary's, and that of a zone with signatures is covered by them.
+    """
+    if zone.is_signed or zone.name in draft.state.secondary_zones:
+        return zone
+    return with_serial(zone, continued_serial(draft.state, zone.name, zone.serial), ())
+
+
+def start_lifetime(draft: Draft, zone: Zone) -> None:
+    """Record that a zone was created."""
+    first_event = draft.event_count if zone.name in draft.deleted else 0
+    last_serial = _unpassed_serial(draft, zone)
+    if zone.name in draft.state.secondary_zones:  # until its first transfer, its serial means nothing
+        last_serial = zone_lifetime(draft.state, zone.name).last_serial
+    lifetime = ZoneLifetime(draft.index, first_event, draft.entry.at_ms, last_serial=last_serial)
+    draft.put_row("zone_lifetimes", zone.name, lifetime)
+
+
+def remember_serial(draft: Draft, zone: Zone) -> None:
+    """Keep the serial of a zone that is deleted or replaced, so that the next one can continue above it."""
+    unpassed = _unpassed_serial(draft, zone)
+    last_serial = zone.serial if unpassed is None else unpassed
+    lifetime = msgspec.structs.replace(zone_lifetime(draft.state, zone.name), last_serial=last_serial)
+    draft.put_row("zone_lifetimes", zone.name, lifetime)
+
+
+def _unpassed_serial(draft: Draft, zone: Zone) -> int | None:
+    """Return the last serial of the deleted zones of this name, unless the zone has a newer one.
+
+    For example, a zone is deleted at serial 500, and a secondary zone with serial 10 takes its place. If that is
+    deleted too, the next zone must still start above 500.
+    """
+    last = zone_lifetime(draft.state, zone.name).last_serial
+    return None if last is None or serials.is_newer(zone.serial, last) else last
+
+
+def end_lifetime(draft: Draft, name: Name) -> None:
+    """Record that a zone was deleted. At the limit, forget the older half of the deleted zones."""
+    ended = msgspec.structs.replace(zone_lifetime(draft.state, name), deleted_index=draft.index)
+    draft.put_row("zone_lifetimes", name, ended)
+    lifetimes = draft.state.zone_lifetimes
+    if len(lifetimes) - len(draft.state.zones) <= DELETED_ZONES_MAX:
+        return
+    # This is rare and not charged: a client with a small budget must still be able to delete its zone.
+    deletions = sorted((row.deleted_index, zone) for zone, row in lifetimes.items() if row.deleted_index)
+    forgotten = deletions[: DELETED_ZONES_MAX // 2]
+    for _, zone in forgotten:
+        lifetimes = lifetimes.delete(zone)
+    newest_index, _ = forgotten[-1]
+    draft.update(zone_lifetimes=lifetimes, forgotten_deletion_index=newest_index)

@@ -103,6 +103,12 @@ def test_no_error_is_taken_for_a_missing_file() -> None:
     assert users == ["node/util/memory_limit.py", "node/util/native_library.py"]
 
 
+def test_rules_of_formats_have_names() -> None:
+    """Give the rule a name in ``node/util/format_rules.py``, and ask that."""
+    comparison = re.compile(r"\bformat_? [<>]=? \d")
+    assert [str(path.relative_to(ROOT)) for path in SOURCES if comparison.search(path.read_text())] == []
+
+
 def test_no_machine_paths_in_texts() -> None:
     pattern = re.compile(r"(?<![\w.}])/(?:work|farm|home/\w+|root)/")
     names = [name for name in list_files() if name.endswith((".py", ".md", ".toml", ".yaml"))]

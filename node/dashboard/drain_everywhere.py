@@ -17,6 +17,7 @@ from node.state.event_values import format_some
 from node.state.model.command_types import ClearOverrides, EndpointKey, SetOverrides
 from node.state.model.token_scopes import allows
 from node.state.state import ServiceState, State
+from node.util import format_rules
 from node.util.cancellation import until_cancelled
 from node.util.text import pluralize
 from node.zone.name import format_name
@@ -87,7 +88,7 @@ def find_drain_offer(state: State, identity: Identity, stored: ServiceState, add
         for fqdn, other in until_cancelled(state.services.items())
         if any(key == address and health.presence != "gone" for key, health in other.endpoints)
     ]
-    left_out = ("drain",) if state.format >= 5 else WITHDRAWN
+    left_out = ("drain",) if format_rules.combines_overrides(state.format) else WITHDRAWN
     remaining = [
         key
         for key in without_covered(state, keys)

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from node.state.zone_queries import is_read_only, parent_zone
+from node.util import format_rules
 from node.zone.budget import charge, charge_for_loop
 from node.zone.name import NAME_BYTES_MAX, Name, is_within
 from node.zone.rrset import (
@@ -39,7 +40,11 @@ def delegate(draft: Draft, zone: Zone, before: Zone | None = None) -> None:
         return
     present = parent.get(zone.name, NS)
     is_missing = parent.name in draft.state.signing and (present is None or present.disabled)
-    if is_missing and draft.state.format >= 5 and parent.get(zone.name, CNAME) is not None:
+    if (
+        is_missing
+        and format_rules.spares_parent_records(draft.state.format)
+        and parent.get(zone.name, CNAME) is not None
+    ):
         if before is None:  # an older gap must not block changes of the zone
             draft.blocked_delegations.add(zone.name)
     elif is_missing or (before is not None and is_own_delegation(present, before.get(zone.name, NS))):

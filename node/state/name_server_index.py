@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from node.state.name_servers import name_servers_at
 from node.state.state import State
+from node.util import format_rules
 from node.zone.budget import charge, charge_for_loop
 from node.zone.name import Name, is_within, iter_ancestors
 from node.zone.rrset import NS, RRset
@@ -48,7 +49,7 @@ def with_changed_servers(before: State, after: State, apex: Name) -> State:
     below = after.servers_below
     servers = listed_servers(after, apex)
     changed = set(listed_servers(before, apex)).symmetric_difference(servers)
-    charge(_SERVER_STEPS * len(changed) if after.format >= 5 else 0)
+    charge(_SERVER_STEPS * len(changed) if format_rules.protects_name_servers(after.format) else 0)
     for server in changed:
         was_used = server in users
         users = _with_member(users, server, apex, is_member=server in servers)

@@ -44,7 +44,7 @@ and would change acknowledged writes when they replay their journal.
     entry:    {entry}
     result:   {result}
 
-Keep the old rule, and use the new one only "if draft.state.format >= {format}";
+Keep the old rule, and ask a new rule of format {format} in node/util/format_rules.py;
 {freeze}."""
 TYPE_DIFFERENCE = """\
 Format {format} is not what version {release} knows as that format:

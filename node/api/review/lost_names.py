@@ -21,6 +21,7 @@ from node.state.model.command import ChangeZone, Command, StageImport
 from node.state.name_servers import node_addresses, other_name_servers
 from node.state.state import Event, State, ZoneView
 from node.state.zone_queries import zone_above
+from node.util import format_rules
 from node.util.cancellation import require_thread, until_cancelled
 from node.util.text import pluralize
 from node.zone.name import ROOT, Name, format_name, from_text, iter_ancestors
@@ -118,7 +119,7 @@ def _iter_parent_warnings(
         # A dry run and a committed write share these warnings, so their advice must fit both.
         place = f"{format_name(name)} in {format_name(new.name)}"
         # From format 5 on, a CNAME or DS beside a zone that stays is gone only if the client has deleted it.
-        if after.format < 5 and CNAME in lost_types and new.get(name, NS):
+        if not format_rules.spares_parent_records(after.format) and CNAME in lost_types and new.get(name, NS):
             yield f"the CNAME of {place} is deleted, because the delegation of that zone takes its place"
         # A tenant must not be able to test guesses at the private addresses of the nodes.
         nodes = () if isinstance(visible, ZoneView) else node_addresses(before).values()
@@ -137,7 +138,9 @@ def _iter_parent_warnings(
                 f"the DS of {place} is deleted too; if the zone is signed at {servers}, "
                 "add the DS again after the deletion"
             )
-        elif after.format < 5 and name not in before.signing:  # to stop signing is to ask for this deletion
+        elif (
+            not format_rules.spares_parent_records(after.format) and name not in before.signing
+        ):  # to stop signing is to ask for this deletion
             yield (
                 f"the DS of {place} is deleted to make way for that of the cluster's key; "
                 f"to keep it, leave the zone unsigned here while it is delegated to {servers}"

@@ -14,6 +14,7 @@ from node.api_types.field_types import Row
 from node.api_types.writes import Written
 from node.state.model.command import BatchCommand, Command
 from node.state.state import Accepted, Refused, State
+from node.util import format_rules
 
 
 def propose_write(
@@ -92,4 +93,4 @@ def live_object_response(value: object, index: int, now: int) -> Response:
 
 def accepts_loss_in_log(state: State, request: Request) -> bool:
     """Return ``accept_loss`` for the command of a deletion. An older format would refuse an entry with this field."""
-    return request.accepts_loss and state.format >= 5
+    return request.accepts_loss and format_rules.protects_name_servers(state.format)

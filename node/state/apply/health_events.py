@@ -20,6 +20,7 @@ from node.state.event_values import (
 )
 from node.state.publishers import record_values
 from node.state.state import AliasState, EndpointState, Publisher, ServiceState, published_hosts
+from node.util import format_rules
 from node.zone.name import to_text
 
 
@@ -43,7 +44,11 @@ def report_verdict(
     """
     service = stored.service
     rule = write_rule(service.rule)
-    if draft.state.format >= 5 and grounds.get("cause") == "no_check" and _is_pool(stored, key):
+    if (
+        format_rules.needs_evidence(draft.state.format)
+        and grounds.get("cause") == "no_check"
+        and _is_pool(stored, key)
+    ):
         grounds = {**grounds, "cause": "service_up"}
     if after != "up":
         grounds = {**grounds, **maintenance_values(stored)}
@@ -116,7 +121,7 @@ def report_service(draft: Draft, before: ServiceState, after: ServiceState, outa
     # When a server dies, its IPv4 address may be voted down first. That alert must not be the last word.
     has_widened = before.is_only_ipv4_down and not after.is_only_ipv4_down
     if after.is_down and (has_widened or not before.is_down):
-        widened = "true" if has_widened and draft.state.format >= 5 else ""
+        widened = "true" if has_widened and format_rules.describes_outages(draft.state.format) else ""
         _report_down(draft, after, widened=widened, **maintenance_values(after), **outage)
     elif before.is_down and not after.is_down:
         draft.add_event("service.up", text, service=text, cause=_why_outage_ended(before, after))

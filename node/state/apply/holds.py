@@ -32,6 +32,7 @@ from node.state.endpoints import (
     serving_keys,
 )
 from node.state.state import EndpointState, ServiceState
+from node.util import format_rules
 from node.zone.budget import charge_for_loop
 
 
@@ -76,7 +77,7 @@ def update_hold(draft: Draft, service_state: ServiceState, address: str, state: 
 def await_failback(draft: Draft, service_state: ServiceState, key: str, state: EndpointState) -> EndpointState:
     """Rule 2: let an endpoint that has failed, and is up and steady again, wait for its failback."""
     hold = state.hold
-    kinds = ("manual", "after") if draft.state.format >= 5 else ("manual",)
+    kinds = ("manual", "after") if format_rules.always_fails_back(draft.state.format) else ("manual",)
     if hold is None and service_state.service.failback.kind in kinds and not _is_serving(service_state, key):
         hold = Hold("failback", draft.index, draft.entry.at_ms)
         report_hold(draft, service_state.service, key, hold)
@@ -120,7 +121,7 @@ def without_holds(
 ) -> ServiceState:
     """Return the service without the holds of these endpoints. After an operator's failback, no other hold follows."""
     rows = dict(service_state.endpoints)
-    if service_state.format >= 5:
+    if format_rules.always_fails_back(service_state.format):
         returning = {address for address in addresses if is_failback or rows[address].is_waiting}
         for name in _find_sharing_names(service_state, returning):
             rows[name] = msgspec.structs.replace(rows[name], has_failed=False)
@@ -157,7 +158,7 @@ def has_host_failed(
     service: Service, host: EndpointState, addresses: Iterable[EndpointState], format_: int
 ) -> bool:
     """Rule 3: return whether a host name is in a real outage, or still waits for the failback after one."""
-    if _is_in_real_outage(host) or (host.has_failed and format_ >= 5):
+    if _is_in_real_outage(host) or (host.has_failed and format_rules.always_fails_back(format_)):
         return True
     # With a manual failback, such a wait follows each hold for flapping.
     is_manual = service.failback.kind == "manual"

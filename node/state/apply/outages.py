@@ -19,6 +19,7 @@ from node.health.selection import Selection
 from node.health.terms import FAMILIES, AddressFamily, family_of
 from node.state.endpoints import awaited_pool_keys, checked_service, is_uncheckable, split_by_family
 from node.state.state import EndpointState, ServiceState
+from node.util import format_rules
 from node.zone.budget import charge, charge_for_loop
 
 
@@ -89,7 +90,7 @@ def _find_waiting(stored: ServiceState, selection: Selection, keys: Sequence[str
 
     A verdict from before an undrain does not count.
     """
-    if stored.format < 5 or stored.proven:
+    if not format_rules.needs_evidence(stored.format) or stored.proven:
         return ()
     reasons = dict(selection.reasons)
     failed = {

@@ -26,6 +26,7 @@ from node.state.draft import Draft
 from node.state.endpoints import effective_overrides
 from node.state.publishers import find_publisher
 from node.state.state import AliasState, Publisher, ServiceState, State, published_hosts
+from node.util import format_rules
 from node.zone.budget import charge_for_loop
 
 
@@ -37,7 +38,7 @@ def judge_pool(
     ``host`` has the addresses that ``inner`` publishes now, and ``before`` is its former state.
     """
     pool = _behind_aliases(draft.state, inner)
-    if not isinstance(pool, ServiceState) or pool.format < 5:
+    if not isinstance(pool, ServiceState) or not format_rules.needs_evidence(pool.format):
         return host
     if pool.is_down and not (outer.family == "ipv6" and pool.is_only_ipv4_down):
         return _with_outage(host, pool, outer.family)

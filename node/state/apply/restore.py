@@ -43,7 +43,7 @@ from node.state.state import (
 )
 from node.state.zone_lifetimes import RESTORED
 from node.state.zone_queries import is_signed_elsewhere
-from node.util import stable_msgpack
+from node.util import format_rules, stable_msgpack
 from node.util.fields import find_problem
 from node.zone import serial as serials
 from node.zone.lease import LeaseKey
@@ -197,7 +197,7 @@ def finish_restore(draft: Draft, restoring: RestoreProgress) -> None:
         if content.services[fqdn].hosts:
             draft.stale_publishers.add(fqdn)
     draft.update(**{table: getattr(content, table) for table in _RESTORED_TABLES})
-    if draft.state.format >= 5:
+    if format_rules.raises_serials_after_restore(draft.state.format):
         floor = serials.add(content.serial_floor.get(RESTORED, 0), restoring.serial_step)
         draft.put_row("serial_floor", RESTORED, floor)
     for fqdn, alias in sorted(content.aliases.items()):

@@ -21,6 +21,7 @@ from node.state.model.command import DeleteZone
 from node.state.name_servers import name_servers_at, node_addresses, other_name_servers, our_name_servers
 from node.state.state import FormerRecord, Refused, State, ZoneSigning
 from node.state.zone_queries import is_read_only, parent_zone
+from node.util import format_rules
 from node.util.shell import quote_word
 from node.zone.budget import charge, charge_for_loop
 from node.zone.dnssec.keys import is_ds_of
@@ -148,7 +149,7 @@ def undelegate(draft: Draft, before: State, command: DeleteZone) -> None:
     # A delegation that somebody has edited stays, as the zone may move to other servers.
     is_deleted = is_own_delegation(parent.get(name, NS), before.zones[name].get(name, NS))
     kept_ds = None
-    if draft.state.format >= 5:
+    if format_rules.spares_parent_records(draft.state.format):
         charge(_SERVERS_STEPS)
         kept_ds = foreign_ds(before, parent.get(name, DS))
         # A limited client must not be able to test guesses at the private addresses of the nodes.
@@ -270,7 +271,7 @@ def complete_written_ds(state: State, zone: Name, overlay: dict[tuple[Name, int]
 
     With only a foreign or an outdated DS, resolvers would reject the answers of the nodes.
     """
-    if state.format < 5 or not state.signing:
+    if not format_rules.spares_parent_records(state.format) or not state.signing:
         return
     for name in [name for name, type_ in overlay if type_ == DS and name in state.signing]:
         parent = parent_zone(state, name)
@@ -308,7 +309,7 @@ def former_ds_wait_s(state: State, name: Name, now_s: int) -> int:
 
     Beside a foreign DS, ours had the TTL that the operator gave that one.
     """
-    parent = parent_zone(state, name) if state.format >= 5 else None
+    parent = parent_zone(state, name) if format_rules.spares_parent_records(state.format) else None
     rows = [] if parent is None else _cached_rows(state, parent, name, DS, now_s)
     return max((min(row.ttl, row.until_ms // 1000 - now_s) + KEY_TTL for row in rows), default=0)
 

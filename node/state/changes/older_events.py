@@ -15,6 +15,7 @@ from immutables import Map
 
 from node.state.event_queries import newest_events, oldest_event_number
 from node.state.state import Event, State, ZoneView
+from node.util import format_rules
 
 OLDER_EVENTS_MAX = 10_000
 _OUTAGES_PERCENT = 30
@@ -31,7 +32,7 @@ def with_older_event(older: "Map[int, Event]", newest: int, event: Event, format
 
     numbers = sorted(older, reverse=True)
     kept = _take_in_turn(older, numbers, OLDER_EVENTS_MAX // 2)
-    if format_ >= 5:
+    if format_rules.keeps_outage_history(format_):
         outages = [number for number in numbers if _is_of_outage_history(older[number])]
         verdicts = [number for number in numbers if older[number].kind == "verdict.changed"]
         kept += _take_in_turn(older, outages, _room(_OUTAGES_PERCENT))
@@ -102,7 +103,11 @@ def outages_kept_since_ms(state: State, zones: Collection[str] | None) -> int:
 
     numbers = [number for number in sorted(older, reverse=True) if _is_of_outage_history(older[number])]
     starts_ms = [older[number].at_ms for number in numbers if _begins_history(older[number])]
-    if state.format < 5 or not starts_ms or any(map(_begins_history, state.events.values())):
+    if (
+        not format_rules.keeps_outage_history(state.format)
+        or not starts_ms
+        or any(map(_begins_history, state.events.values()))
+    ):
         return first_newest_ms
     if len(numbers) < _room(_OUTAGES_PERCENT):
         return max(starts_ms)

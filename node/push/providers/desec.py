@@ -1,7 +1,6 @@
 """Client for deSEC."""
 
 import math
-import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
@@ -15,7 +14,6 @@ from node.zone.name import Name
 from node.zone.rdata_text import rdata_texts
 from node.zone.rrset import type_to_text
 
-_NEXT = re.compile(r'<([^>]+)>;\s*rel="next"')
 _DOMAINS_KEPT_S = 3 * 3_600
 """The support can change the minimum TTL of a domain."""
 
@@ -99,5 +97,5 @@ def _rrset_id(zone: Name, key: Key) -> dict[str, Any]:
 
 
 def _next_page(page: Reply, _number: int) -> Mapping[str, str] | None:
-    link = _NEXT.search(page.headers.get("link", ""))
-    return None if link is None else dict(parse_qsl(urlsplit(link[1]).query, keep_blank_values=True))
+    link = page.links.get("next")
+    return None if link is None else dict(parse_qsl(urlsplit(link["url"]).query, keep_blank_values=True))

@@ -48,7 +48,8 @@ class Reply:
     """A successful response, or 404."""
 
     status: int
-    headers: Mapping[str, str]
+    links: Mapping[str, Mapping[str, str]]
+    """The entries of the ``Link`` header by their ``rel``, each with its ``url``."""
     data: Any
 
     @property
@@ -136,7 +137,7 @@ class HttpApi:
 
         is_success = 200 <= status < 300 and not isinstance(data, str)
         if is_success or (status == 404 and zone is None):
-            return Reply(status, dict(response.headers.lower_items()), data)
+            return Reply(status, response.links, data)
         if zone is not None:
             self._zone_paths.pop(zone, None)  # it may have been deleted and created again, with a new ID
             if status == 404:

@@ -1,6 +1,5 @@
 """Reads the files of keys that commands get, such as TSIG keys in the format of BIND."""
 
-import codecs
 from pathlib import Path
 
 import dns.exception
@@ -9,6 +8,7 @@ import dns.tsig
 
 from node.cli.bind_syntax import parse
 from node.cli.errors import Failure, os_reason, usage
+from node.util.windows_text import decode_text
 
 _KEY_BYTES_MAX = 1024 * 1024
 
@@ -20,12 +20,6 @@ def read_key_file(path: Path) -> str:
             return decode_text(opened.read(_KEY_BYTES_MAX))
     except OSError as error:
         raise usage(f"cannot read {path}: {os_reason(error)}") from None
-
-
-def decode_text(content: bytes) -> str:
-    """Return the text of a file that may come from Windows: in UTF-16, or with CR LF."""
-    encoding = "utf-16" if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
-    return content.decode(encoding, "replace").replace("\r\n", "\n")
 
 
 def read_key(path: Path | None) -> dns.tsig.Key | None:

@@ -16,9 +16,9 @@ from typing import Any
 import msgspec
 
 from node.cli.errors import usage
-from node.cli.key_files import decode_text
 from node.cli.zone_files import FILE_BYTES_MAX, is_within_reach, resolve_links
 from node.util.paths import exists
+from node.util.windows_text import decode_text
 from node.zone.files.zone_file import Dialect, Include, ProblemKind, ZoneFilePosition, open_text
 from node.zone.files.zone_file_entries import IncludeLimit, TooManyIncludes
 from node.zone.name import fold_name

@@ -1,9 +1,9 @@
 """Times in JSON responses."""
 
-from datetime import datetime
+from datetime import UTC
 from functools import lru_cache
 
-from node.util.times import to_datetime
+from node.util.times import parse_datetime, to_datetime
 
 DAY_MS = 86_400_000
 
@@ -22,10 +22,10 @@ def _format_second(at_s: int) -> str:
 
 
 def parse_time(text: object) -> int | None:
-    """Parse the output of ``format_time`` into ms since 1970; return None for anything else."""
+    """Return a time in ms since 1970, or None for anything else. A time without an offset is in UTC."""
     if not isinstance(text, str):
         return None
     try:
-        return round(datetime.fromisoformat(text).timestamp() * 1000)
+        return round(parse_datetime(text, UTC).timestamp() * 1000)
     except ValueError, OverflowError:
         return None

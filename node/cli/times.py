@@ -4,7 +4,7 @@ from datetime import UTC, datetime, timedelta
 from math import ceil
 from time import time
 
-from node.util.times import to_datetime
+from node.util.times import parse_datetime, to_datetime
 
 
 def now_s() -> float:
@@ -18,20 +18,12 @@ def utc_now() -> str:
     return f"{moment:%Y-%m-%dT%H:%M:%S}.{moment.microsecond // 1000:03d}Z"
 
 
-def parse(text: str) -> datetime:
-    """Read an RFC 3339 time. Raises ``ValueError``."""
-    moment = datetime.fromisoformat(text)
-    if moment.tzinfo is None:
-        raise ValueError(f"{text} has no offset from UTC")
-    return moment
-
-
 def age_s(text: str | None) -> float | None:
     """Return the age of a time in seconds, None without one."""
     if not text:
         return None
     try:
-        return max(0.0, now_s() - parse(text).timestamp())
+        return max(0.0, now_s() - parse_datetime(text).timestamp())
     except ValueError:
         return None
 
@@ -48,7 +40,7 @@ def until(text: str) -> str:
     """Format the time left, ``in 3d``, or ``now``."""
     from node.util.text import format_duration
 
-    seconds = parse(text).timestamp() - now_s()
+    seconds = parse_datetime(text).timestamp() - now_s()
     return f"in {format_duration(seconds, units=1)}" if seconds > 0 else "now"
 
 
@@ -57,7 +49,7 @@ def clock(text: str | None) -> str:
     if not text:
         return "-"
     try:
-        local = parse(text).astimezone()
+        local = parse_datetime(text).astimezone()
     except ValueError, OverflowError:  # east of Greenwich, the end of the year 9999 is in the next one
         return text
     today = datetime.fromtimestamp(now_s()).astimezone().date()
@@ -69,7 +61,7 @@ def utc_minute(text: str) -> str:
 
     It is rounded up, so that the wait is over at that minute.
     """
-    moment = to_datetime(60_000 * ceil(parse(text).timestamp() / 60))
+    moment = to_datetime(60_000 * ceil(parse_datetime(text).timestamp() / 60))
     is_today = moment.date() == datetime.fromtimestamp(now_s(), UTC).date()
     return f"{moment:%H:%M} UTC" if is_today else f"{moment:%Y-%m-%d %H:%M} UTC"
 
@@ -84,7 +76,7 @@ def duration_s(text: str) -> float:
 def since(text: str) -> datetime:
     """Parse an RFC 3339 time, or a duration before now. Raises ``ValueError``."""
     try:
-        return parse(text)
+        return parse_datetime(text)
     except ValueError:
         return datetime.fromtimestamp(now_s()).astimezone() - timedelta(seconds=duration_s(text))
 
@@ -95,7 +87,7 @@ def begin(text: str) -> str:
     Raises ``ValueError``.
     """
     try:
-        begin_s = parse(text).timestamp()
+        begin_s = parse_datetime(text).timestamp()
     except ValueError:
         begin_s = now_s() + duration_s(text)
     return f"{to_datetime(int(1000 * begin_s)):%Y-%m-%dT%H:%M:%SZ}"

@@ -1,6 +1,6 @@
-"""Stored times, which may be far in the future: a client chose them, or the cluster's clock was ahead."""
+"""Times as text, and stored times. These may be far in the future: a client chose them, or the clock was ahead."""
 
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Final
 
 TOLERANCE_MS: Final = 60_000
@@ -8,6 +8,18 @@ TOLERANCE_MS: Final = 60_000
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _LATEST_MS: Final = 253_402_300_799_000
 """The last second of the year 9999, with which ``datetime`` and RFC 3339 end."""
+
+
+def parse_datetime(text: str, assumed_zone: tzinfo | None = None) -> datetime:
+    """Read an RFC 3339 time. Only with ``assumed_zone`` may it lack the offset from UTC. Raises ``ValueError``."""
+    try:
+        moment = datetime.fromisoformat(text)
+    except ValueError:
+        raise ValueError(f"{text!r} is not a time such as 2026-11-22T14:00:00Z") from None
+    zone = moment.tzinfo or assumed_zone
+    if zone is None:
+        raise ValueError(f"{text!r} has no offset from UTC; write 2026-11-22T14:00:00Z")
+    return moment.replace(tzinfo=zone)
 
 
 def to_datetime(time_ms: int) -> datetime:

@@ -23,6 +23,7 @@ from node.cli.session import Session
 from node.cli.times import clock
 from node.cli.writes import change_line
 from node.util.text import pluralize
+from node.util.times import parse_datetime
 
 if TYPE_CHECKING:
     from node.cli.client import NodeReply
@@ -127,7 +128,7 @@ def list_events(
     matching = filter(matches, _iter_backwards(session, newest, params, earliest))
     _write(session, list(islice(matching, limit))[::-1], line_by_line=follow)
 
-    if earliest and newest.complete_since and earliest < times.parse(newest.complete_since):
+    if earliest and newest.complete_since and earliest < parse_datetime(newest.complete_since):
         write_stderr(f"note: some events before {clock(newest.complete_since)} are no longer kept")
     if follow:
         _follow(session, _last_position(newest.items) or str(answer.index), answer.index, filters, matches)
@@ -148,7 +149,7 @@ def _iter_backwards(
 
 
 def _is_since(row: EventRow, earliest: datetime | None) -> bool:
-    return earliest is None or (row.at is not None and times.parse(row.at) >= earliest)
+    return earliest is None or (row.at is not None and parse_datetime(row.at) >= earliest)
 
 
 @event.command("follow", example="qdns event follow --service www.example.org")

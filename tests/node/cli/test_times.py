@@ -1,11 +1,15 @@
 """Times and durations."""
 
+import time
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.api_types.times import parse_time
 from node.cli import times
 from node.util.text import format_duration, format_further_wait, format_seconds, format_wait
+from node.util.times import parse_datetime
 
 
 @pytest.mark.parametrize(
@@ -65,8 +69,16 @@ def test_grouped(number: int) -> None:
 
 
 def test_since() -> None:
-    assert times.parse("2026-11-22T14:02:03Z") == times.since("10m")
-    assert times.parse("2026-11-22T14:00:00+01:00") == times.since("2026-11-22T13:00:00Z")
+    assert parse_datetime("2026-11-22T14:02:03Z") == times.since("10m")
+    assert parse_datetime("2026-11-22T14:00:00+01:00") == times.since("2026-11-22T13:00:00Z")
+
+
+@pytest.mark.usefixtures("fixed_environment")
+def test_api_reads_a_time_without_offset_as_utc(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise, nodes in different time zones would answer the same request differently."""
+    monkeypatch.setenv("TZ", "JST-9")
+    time.tzset()
+    assert parse_time("1970-01-02") == 86_400_000
 
 
 def test_sentences_have_whole_units() -> None:

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from node.api_types.builders.dnssec import WAIT_AFTER_MOVE
+from node.api_types.builders.dnssec import WAIT_AFTER_MOVE, format_end_of_wait, waits_for_parent
 from node.cluster.parent_ds import LOOKUP_TIMEOUT_S
 from node.cluster.signing_tasks import DAY_S, DS_INTERVAL_S
 from node.state.apply.signing import format_minute
@@ -37,7 +37,7 @@ class DsPlace:
 
 def is_parent_silent(signing: ZoneSigning, now_s: int) -> bool:
     """Return whether the end of signing waits for an answer of the parent zone that is overdue."""
-    if signing.step != "withdraw-ds" or signing.next_s:
+    if not waits_for_parent(signing, "withdraw-ds"):
         return False
     # The leader asks as soon as the step begins. It notes the first answer, and an unchanged one once a day.
     if signing.ds_s < signing.since_s:
@@ -58,11 +58,6 @@ def dnssec_steps(signing: ZoneSigning | None, parent: DsPlace) -> list[DnssecSte
     if signing.step in ("withdraw-ds", "unsign"):
         return _unsigning_steps(signing, parent)
     return _rollover_steps(signing, parent)
-
-
-def _end_of_wait(time_s: int) -> str:
-    """Round up, so that the wait is over at that minute."""
-    return format_minute(time_s + 59)
 
 
 def _last_check(signing: ZoneSigning) -> str:
@@ -88,7 +83,7 @@ def _signing_steps(signing: ZoneSigning, parent: DsPlace) -> list[DnssecStep]:
         wait_text = f"Resolvers have had only signed answers from this cluster{since}."
         ds_text = _last_check(signing)
     elif is_signed:
-        end = _end_of_wait(signing.next_s)
+        end = format_end_of_wait(signing.next_s)
         wait_text = f"Resolvers may cache unsigned answers until {end}."
         ds_text = f"This happens after {end}." if parent.own_zone else f"Add the DS below after {end}."
     else:
@@ -107,15 +102,15 @@ def _signing_steps(signing: ZoneSigning, parent: DsPlace) -> list[DnssecStep]:
 
 def _rollover_steps(signing: ZoneSigning, parent: DsPlace) -> list[DnssecStep]:
     tag = signing.keys[-1].tag
-    is_published = signing.step not in ("add-signatures", "spread-signatures", "publish")
+    is_published = signing.ds_key == signing.keys[-1]
     # An emergency rollover goes on while the parent still has only the old DS.
-    is_waiting_for_ds = signing.step == "replace-ds" and not signing.next_s
-    is_replaced = is_published and not is_waiting_for_ds and (tag in signing.ds_tags or not signing.ds_tags)
+    is_waiting_for_ds = waits_for_parent(signing, "replace-ds")
+    is_retiring = is_published and not is_waiting_for_ds
+    is_replaced = is_retiring and (tag in signing.ds_tags or not signing.ds_tags)
     progress = f"Started on {format_minute(signing.since_s)}."
     if signing.next_s:
-        progress = f"The next step starts after {_end_of_wait(signing.next_s)}."
+        progress = f"The next step starts after {format_end_of_wait(signing.next_s)}."
     ds_text = _last_check(signing) if is_published else "Keep the current DS until the new one appears here."
-    is_retiring = is_published and not is_waiting_for_ds
     return [
         DnssecStep(
             "Publish the new key", f"Key {tag} is published." if is_published else progress, is_published
@@ -134,7 +129,7 @@ def _unsigning_steps(signing: ZoneSigning, parent: DsPlace) -> list[DnssecStep]:
         wait_text = "The wait is over."
         remove_text = f"Started on {format_minute(signing.since_s)}."
     elif signing.next_s:
-        wait_text = f"Resolvers may cache the DS or the key until {_end_of_wait(signing.next_s)}."
+        wait_text = f"Resolvers may cache the DS or the key until {format_end_of_wait(signing.next_s)}."
     return [
         DnssecStep(parent.describe_task("Remove"), _last_check(signing), is_done=is_removed),
         DnssecStep("Wait for caches", wait_text, has_waited),

@@ -10,7 +10,7 @@ from node.api.http.http_types import Handler, Proposal, Reply, Request
 from node.api.http.names import named_zone
 from node.api.http.problem_details import Problem
 from node.api.v1 import dnssec
-from node.api_types.builders.dnssec import replica_warnings, signing_row
+from node.api_types.builders.dnssec import replica_warnings, signing_row, waits_for_parent
 from node.api_types.dnssec import SignedZone
 from node.dashboard.dnssec_steps import DsPlace, dnssec_steps, is_parent_silent
 from node.dashboard.layout import form, page, url_part
@@ -69,6 +69,7 @@ def get_zone_dnssec(context: ApiContext, request: Request) -> Response:
         signing=signing,
         steps=dnssec_steps(signing, parent),
         parent=parent,
+        waits_for_new_ds=signing is not None and waits_for_parent(signing, "replace-ds"),
         is_parent_silent=signing is not None and not parent.own_zone and is_parent_silent(signing, now_s),
         mnemonics={algorithm.name: algorithm.mnemonic for algorithm in BY_NUMBER.values()},
         ds_records=[_registrar_fields(ds, row) for ds in row.ds] if row else [],

@@ -7,7 +7,15 @@ from typing import NamedTuple
 
 from node.api_types.services import EndpointRow, ServiceSummary
 from node.health.check import describe_check, describe_hosts, write_check
-from node.health.endpoint_texts import STATES, describe_addresses, describe_author, shown_state, words_of
+from node.health.endpoint_texts import (
+    PREFERENCE_TEXTS,
+    SELECTION_TEXTS,
+    STATES,
+    describe_addresses,
+    describe_author,
+    shown_state,
+    words_of,
+)
 from node.health.selection import WITHDRAWN
 from node.health.service import Service
 from node.health.terms import RATE_LIMITED, is_rate_limited
@@ -85,9 +93,9 @@ def describe_policy(service: Service) -> str:
     if service.mode == "active-standby":
         return "Primary and standby"
     if service.prefer != "none":
-        return "Nearest site" if service.prefer == "nearest" else "Site of the answering node"
+        return PREFERENCE_TEXTS[service.prefer].capitalize()
     if service.selection != "all" or service.answer == "cname":
-        return "One of them, by weight"
+        return SELECTION_TEXTS["sticky" if service.selection == "sticky" else "weighted"].capitalize()
     if service.max_answers:
         return f"At most {pluralize(service.max_answers, 'healthy endpoint', 'healthy endpoints')}"
     return "All healthy endpoints"

@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from node.api_types.field_types import Index, Timestamp, doc, reference
 from node.api_types.writes import Written
-from node.health.endpoint_texts import describe_overrides, display_names, endpoint_label
+from node.health.endpoint_texts import describe_overrides, display_names, endpoint_label, shown_state
 from node.health.terms import HealthVerdict, HostStatus, Mode, OverrideKind, Presence
 from node.state.explanation_types import ServiceHealth
 
@@ -191,6 +191,22 @@ class ServiceSummary(Struct):
         rows = [row for row in self.endpoints if row.presence != "gone"]
         with_addresses = {row.host for row in rows}
         return [row for row in rows if row.address not in with_addresses]
+
+    @property
+    def shown_states(self) -> list[tuple[EndpointRow, str]]:
+        """The endpoints that ``qdns`` and the dashboard count by state, each with its ``shown_state``."""
+        # An unresolved name keeps its last addresses for an hour, and the reason of its endpoint does not tell.
+        unresolved = {host.name for host in self.hosts if host.state == "unresolved"}
+        # Such a name counts once, in place of these addresses.
+        rows = [row for row in self.counted_endpoints if row.host not in unresolved]
+        rows += [row for row in self.endpoints if row.address in unresolved and self.addresses_of(row)]
+        failed = set(self.health.failed)  # the addresses of a pool that is down may have no verdict
+        states = []
+        for row in rows:
+            verdict = "down" if row.address in failed else row.verdict
+            reason = "unresolved" if row.address in unresolved else row.reason
+            states.append((row, shown_state(verdict, reason, row.override_kind)))
+        return states
 
     @property
     def is_in_maintenance(self) -> bool:

@@ -1,17 +1,17 @@
 """The badges of zones and services: pairs of a text and a tone of ``components.html.j2``."""
 
 from collections import Counter
-from collections.abc import Iterator
+from itertools import starmap
 
 from node.api.http.names import read_name
 from node.api.record_index import natural_key
+from node.api_types.builders.services import service_row
+from node.api_types.services import EndpointRow
 from node.api_types.zones import DelegationState, DelegationStatus, DsState
 from node.cluster.delegation_checks import DelegationChecks
 from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.monitoring.delegations import delegation_status
-from node.state.endpoints import counted_states, effective_overrides
 from node.state.explanation_types import Condition, ServiceHealth
-from node.state.service_explanation import find_reasons
 from node.state.service_health import assess_service
 from node.state.state import ServiceState, State
 from node.state.zone_queries import is_catalog
@@ -35,8 +35,9 @@ _DS_BADGES: dict[DsState, Badge] = {
 }
 _SERVICE_TONES = {"critical": "bad", "warning": "warn", "note": "info", "ok": "ok"}
 _HEADLINES: dict[Condition, str] = {"down": "Down", "ipv4_down": "Down for IPv4", "failing": "Failing"}
-_ENDPOINT_WORDS = ("up", "down", "undecided", "on hold", "not in DNS", *OVERRIDE_TEXTS.values())
+_ENDPOINT_WORDS = ("up", "down", "undecided", "on hold", "not in DNS", *OVERRIDE_TEXTS.values(), "unresolved")
 """In the order in which a badge counts them."""
+_SIMPLER_WORDS = {"standby": "up", "new": "undecided", "waiting": "on hold", "flapping": "on hold"}
 health_of_service = cache_on_argument(assess_service)
 
 
@@ -106,6 +107,7 @@ def frozen_badge(stored: ServiceState) -> Badge:
     return f"{text} (frozen)", "" if tone == "ok" else tone
 
 
+@cache_on_argument
 def health_badge(stored: ServiceState) -> Badge:
     """Return what DNS answers if that is not the usual, and how the endpoints are: "No address, 2 forced down"."""
     health = health_of_service(stored)
@@ -116,9 +118,6 @@ def health_badge(stored: ServiceState) -> Badge:
     if has_no_check(stored) and health.state == "up":
         return "Not checked", ""
     parts = [_find_headline(health), _count_endpoints(stored)]
-    # Such a name keeps its last addresses for an hour, and they may be up.
-    if unresolved := sum(bool(host.unresolved_ms) for host in stored.hosts.values()):
-        parts.append(f"{unresolved} unresolved")
     return ", ".join(filter(None, parts)), _SERVICE_TONES[health.severity]
 
 
@@ -137,23 +136,18 @@ def _find_headline(health: ServiceHealth) -> str:
 
 def _count_endpoints(stored: ServiceState) -> str:
     """Return "2 of 3 up" if verdicts alone decide, or else a text such as "1 up, 1 drained"."""
-    counts = Counter(sorted(_iter_endpoint_words(stored), key=_ENDPOINT_WORDS.index))
+    words = starmap(_endpoint_word, service_row(stored).shown_states)
+    counts = Counter(sorted(words, key=_ENDPOINT_WORDS.index))
     if counts.keys() <= {"up", "down", "undecided"}:
         return f"{counts['up']} of {counts.total()} up"
     return ", ".join(f"{count} {word}" for word, count in counts.items())
 
 
-def _iter_endpoint_words(stored: ServiceState) -> Iterator[str]:
-    """Yield a word for each endpoint. One counts as up only if it is in DNS, or stands by to take over."""
-    overrides = effective_overrides(stored)
-    reasons = find_reasons(stored)
-    for key, row in counted_states(stored).items():
-        if key in overrides:
-            yield OVERRIDE_TEXTS[overrides[key].kind]
-        elif row.verdict != "up" or key in stored.published or reasons[key] == "standby":
-            yield row.verdict
-        else:
-            yield "on hold" if reasons[key] in ("waiting", "flapping") else "not in DNS"
+def _endpoint_word(endpoint: EndpointRow, state: str) -> str:
+    """Return how a badge counts an endpoint. It is up only if it is in DNS, or stands by to take over."""
+    if state == "up" and not endpoint.published:
+        return "not in DNS"
+    return _SIMPLER_WORDS.get(state, state)
 
 
 def count_failing_services(state: State) -> int:

@@ -83,7 +83,7 @@ def test_unresolved_name(run_commands: RunCommands, cluster: FakeCluster) -> Non
     assert f"{LB} does not resolve" in text(api.get("/services").text)
     home = text(api.get("/").text)
     assert "1 degraded" in home
-    assert "3 of 3 up, 1 unresolved" in home
+    assert "1 up, 1 unresolved" in home
 
 
 @pytest.mark.parametrize("others", ["", "192.0.2.10"])

@@ -12,9 +12,9 @@ SERVER_BYTES_MIN = 8
 SERVER_BYTES_MAX = 32
 _VERSION = b"\x01"
 _OURS_BYTES = 16
-_AGE_S_MAX = 3600
-_AHEAD_S_MAX = 300
-_RENEWED_AFTER_S = 1800
+AGE_S_MAX = 3600
+AHEAD_S_MAX = 300
+RENEWED_AFTER_S = 1800
 _DAY_S = 86_400
 _MASK = 2**64 - 1
 
@@ -31,7 +31,7 @@ def is_valid_cookie(option: bytes, address: str, secrets: tuple[bytes, ...], now
     server_cookie = option[CLIENT_BYTES:]
     if len(server_cookie) != _OURS_BYTES or server_cookie[:1] != _VERSION:
         return False
-    if not -_AHEAD_S_MAX <= _age_s(server_cookie, now_s) <= _AGE_S_MAX:
+    if not -AHEAD_S_MAX <= _age_s(server_cookie, now_s) <= AGE_S_MAX:
         return False
     return any(
         hmac.compare_digest(server_cookie[8:], _hash(client_cookie, server_cookie[:8], address, secret))
@@ -41,7 +41,7 @@ def is_valid_cookie(option: bytes, address: str, secrets: tuple[bytes, ...], now
 
 def renew_cookie(option: bytes, address: str, secrets: tuple[bytes, ...], now_s: int) -> bytes:
     """Return the option for the response: the same cookie for 30 minutes, then a new one made with the first secret."""
-    if is_valid_cookie(option, address, secrets[:1], now_s) and _age_s(option[8:], now_s) <= _RENEWED_AFTER_S:
+    if is_valid_cookie(option, address, secrets[:1], now_s) and _age_s(option[8:], now_s) <= RENEWED_AFTER_S:
         return option
     client = option[:CLIENT_BYTES]
     # A server cookie has a version, three reserved bytes, the time, and a hash (RFC 9018 section 4).

@@ -13,11 +13,11 @@ from functools import lru_cache
 
 from node.zone.rrset import RRset
 
-SLOTS = 1024
-_SLOT_BITS = 10
-_GOLDEN = 0x9E3779B97F4A7C15
+SLOT_BITS = 10
+SLOTS = 1 << SLOT_BITS
+GOLDEN_MULTIPLIER = 0x9E3779B97F4A7C15
 """2 ** 64 divided by the golden ratio: the highest bits of its multiples are evenly spread."""
-_NETWORK_BYTES = {4: 3, 16: 7}
+NETWORK_BYTES = {4: 3, 16: 7}
 """A /24 or a /56 counts as one client, by the size of the address."""
 _ROUNDS = 64
 """The number of rounds in ``_assign``."""
@@ -56,18 +56,18 @@ def slot_of_turn(turn: int) -> int:
     Each cycle of 1,024 turns uses every slot once, and each cycle starts at a different slot. So a name that
     gets only every second turn, because it shares its counter with another, still uses all slots equally often.
     """
-    return (turn + _spread(turn >> _SLOT_BITS)) % SLOTS
+    return (turn + _spread(turn >> SLOT_BITS)) % SLOTS
 
 
 def slot_of_client(address: bytes) -> tuple[int, int]:
     """Return the slot for an address of 4 or 16 bytes, and the length of the prefix that decides it."""
-    network = address[: _NETWORK_BYTES[len(address)]]
+    network = address[: NETWORK_BYTES[len(address)]]
     return _spread(int.from_bytes(network)), 8 * len(network)
 
 
 def _spread(number: int) -> int:
-    product = (number * _GOLDEN) % 2**64
-    return product >> (64 - _SLOT_BITS)
+    product = (number * GOLDEN_MULTIPLIER) % 2**64
+    return product >> (64 - SLOT_BITS)
 
 
 def count_slots(weights: Weights) -> dict[str, int]:

@@ -70,12 +70,13 @@ For dnstap the parts are the query and the response, if there was one. A sample 
 """
 
 _HEADER_BYTES = 16_384
-_INDEX_BYTES = 2 * ZONES_MAX * 2
+INDEX_PLACES = 2 * ZONES_MAX
+_INDEX_BYTES = INDEX_PLACES * 2
 _ROWS_BYTES = ZONES_MAX * _ROW_WORDS * 8
-_SAMPLES_BYTES = 1 << 19
-_DNSTAP_BYTES = 1 << 25
+SAMPLES_BYTES = 1 << 19
+DNSTAP_BYTES = 1 << 25
 """Enough for a stall of 2 seconds at 20,000 queries a second with responses of 600 bytes."""
-_LINE_BYTES = _INDEX_BYTES + _ROWS_BYTES + _SAMPLES_BYTES + _DNSTAP_BYTES
+_LINE_BYTES = _INDEX_BYTES + _ROWS_BYTES + SAMPLES_BYTES + DNSTAP_BYTES
 _HEAD, _TAIL, _DROPPED = range(3)
 _WORD_MASK = 2**64 - 1
 
@@ -159,7 +160,7 @@ class CaptureLine:
         self.words = words
         self._ordered = OrderedWords(words)
         samples_at = _INDEX_BYTES + _ROWS_BYTES
-        dnstap_at = samples_at + _SAMPLES_BYTES
+        dnstap_at = samples_at + SAMPLES_BYTES
         self._row_bytes = data[_INDEX_BYTES:samples_at]
         self._row_words = self._row_bytes.cast("Q")
         self.samples = Ring(words[_LINE_SAMPLES:_LINE_DNSTAP], data[samples_at:dnstap_at])

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from node.stats.memory import RECORD, SAMPLES_PER_S, WORD_DNSTAP_INTERVAL, CaptureMemory
 from node.stats.samples import PROTOCOLS, RCODES
 
-_INTERVAL_MAX = 1 << 24
+INTERVAL_MAX = 1 << 24
 
 
 class AnsweredQuery(NamedTuple):
@@ -48,7 +48,7 @@ class Sampler:
             return 0
         self._samples += 1
         if self._samples % SAMPLES_PER_S == 0:
-            self._interval = min(2 * weight, _INTERVAL_MAX)
+            self._interval = min(2 * weight, INTERVAL_MAX)
         return weight
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from node.dns.worker.native import load_library
 from node.dns.worker.udp_workers import is_supported
-from scripts import build_native, fuzz_guided
+from scripts import build_native, fuzz_guided, make_native_constants
 from scripts.build_native import SANITIZED, build, compiler
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -22,6 +22,11 @@ def _library(tmp_path: Path) -> Path:
     if not is_supported() or not compiler():
         pytest.skip("there is no C compiler, or no use for it")
     return tmp_path / "libnative.so"
+
+
+def test_header_has_the_constants_of_python() -> None:
+    text = make_native_constants.HEADER.read_text()
+    assert text == make_native_constants.render(), "run: python -m scripts.make_native_constants"
 
 
 def test_build_without_warnings(library: Path, capfd: pytest.CaptureFixture[str]) -> None:

@@ -242,7 +242,11 @@ class Slots:
         vacant = -1
         while word := words[self._base + position]:
             offset = (word & layout.SLOT_OFFSET_MASK) * layout.UNIT_BYTES
-            if word >> 32 == hash_ and offset and buffer[offset + 4 : offset + 4 + len(key)] == key:
+            if (
+                word >> layout.SLOT_HASH_SHIFT == hash_
+                and offset
+                and buffer[offset + 4 : offset + 4 + len(key)] == key
+            ):
                 return self._base + position, offset
             # A deleted slot can be reused, but the key may still come after it.
             if word == layout.DELETED and vacant < 0:
@@ -274,7 +278,7 @@ class Slots:
             for old in range(self._base, self._base + (1 << self._bits)):
                 word = words[old]
                 if word > layout.DELETED:
-                    position = word >> 32 & mask
+                    position = word >> layout.SLOT_HASH_SHIFT & mask
                     while words[base + position]:
                         position = (position + 1) & mask
                     words[base + position] = word

@@ -130,6 +130,8 @@ UNIT_BYTES = 16
 EMPTY = 0
 DELETED = 1
 SLOT_OFFSET_MASK = 0xFFFF_FFFF
+SLOT_HASH_SHIFT = 32
+SLOTS_WORD_BITS_SHIFT = 56
 
 # --- blocks ---------------------------------------------------------------------------------------
 BLOCK_HEAD = struct.Struct("<I")
@@ -241,12 +243,12 @@ CONSTANTS = struct.Struct("<HHBB")
 
 def slots_word(offset: int, bits: int) -> int:
     """Return the header word for a slot array."""
-    return bits << 56 | offset
+    return bits << SLOTS_WORD_BITS_SHIFT | offset
 
 
 def slot_word(hash_: int, offset: int) -> int:
     """Return the slot word for a block."""
-    return hash_ << 32 | offset // UNIT_BYTES
+    return hash_ << SLOT_HASH_SHIFT | offset // UNIT_BYTES
 
 
 def padded_size(size: int) -> int:

@@ -3,13 +3,6 @@
 
 #include "native.h"
 
-enum {
-    PLACES = 400,
-    NO_TICKET = 0,
-    TICKET_GENERATION_SHIFT = 16, /* a ticket has the generation above the flow */
-    HASHED_ADDRESS_BYTES = 8,     /* an IPv6 /64 counts as one sender */
-};
-
 /*
  * Return whether an OPT record follows the question. If so, its first OPT_BYTES are within the packet.
  *

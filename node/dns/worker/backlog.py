@@ -20,6 +20,10 @@ PLACES = 400
 WAIT_S_MAX = 2.0
 """A datagram that has waited longer is shed: its sender has given up or asked again."""
 NO_TICKET = 0
+TICKET_GENERATION_SHIFT = 16
+"""A ticket has the generation above the flow."""
+HASHED_ADDRESS_BYTES = 8
+"""An IPv6 /64 counts as one sender."""
 
 _HEADER_BYTES = 12
 _OPCODE_NOTIFY = 4
@@ -34,7 +38,7 @@ _IPV4_MAPPED = bytes(10) + b"\xff\xff"
 
 
 class MessageKind(IntEnum):
-    """``enum kind``."""
+    """The kinds of messages; each has its own places."""
 
     QUERY = 0
     SIGNED_QUERY = 1
@@ -58,7 +62,7 @@ def datagram_flow(packet: bytes, address: bytes, zone_number: Callable[[bytes], 
     question = read_question(packet)
     zone = zone_number(question[:-4].lower()) if question else 0
     address_hash = 0
-    for byte in address.removeprefix(_IPV4_MAPPED)[:8]:
+    for byte in address.removeprefix(_IPV4_MAPPED)[:HASHED_ADDRESS_BYTES]:
         address_hash = address_hash * 31 + byte
     group = zone % ZONE_GROUPS * ADDRESS_GROUPS + address_hash % ADDRESS_GROUPS
     return _classify(packet, question) * GROUPS + group
@@ -143,11 +147,11 @@ class Backlog(ctypes.Structure):
             return NO_TICKET
         self.by_flow[flow] += 1
         self.by_kind[kind] += 1
-        return int(self.generation) << 16 | flow
+        return int(self.generation) << TICKET_GENERATION_SHIFT | flow
 
     def release(self, ticket: int) -> None:
         """Free the place of a ticket, unless ``clear`` has done that."""
-        if ticket >> 16 == self.generation:
+        if ticket >> TICKET_GENERATION_SHIFT == self.generation:
             flow = flow_of_ticket(ticket)
             self.by_flow[flow] -= 1
             self.by_kind[kind_of(flow)] -= 1

@@ -16,6 +16,7 @@ from node.dns.table import layout
 from node.dns.worker import stats
 from node.dns.worker.policy import Policy
 from node.stats.memory import RECORD, CaptureMemory
+from node.stats.samples import PROTOCOLS
 from node.util.addresses import Network
 from node.util.native_library import LIBRARY, Unusable, address_of, open_checked
 
@@ -28,12 +29,14 @@ BATCHES = 4
 _STREAM_BYTES = 12 * 1024
 """Maximum size of the responses of one call, which takes about as long as one response of ``respond``."""
 _NAME_BYTES_MAX = 255
-_TYPES = 258
+TYPES = 258
+"""Record types from this number on have no counters of their own."""
+TURNS = 4096
+"""Number of counters by which the addresses of answers rotate."""
 _NSID = 3
 _ZONE_PLACES = 256
 """Initial size of the hash table of zones."""
-_TRANSPORTS = {"tcp": 1, "tls": 2}
-"""``enum transport``."""
+_TRANSPORTS = {name: number for number, name in enumerate(PROTOCOLS)}
 _PY_BUFFER_WORDS = 10
 """Size of ``Py_buffer`` in the stable ABI. Its first field is the address."""
 
@@ -97,8 +100,8 @@ class _Reader(ctypes.Structure):
         ("ipv4_prefix", ctypes.c_uint8),
         ("ipv6_prefix", ctypes.c_uint8),
         ("is_apex_length", ctypes.c_uint8 * (_NAME_BYTES_MAX + 1)),
-        ("type_places", ctypes.c_uint8 * _TYPES),
-        ("turns", ctypes.c_uint16 * 4096),
+        ("type_places", ctypes.c_uint8 * TYPES),
+        ("turns", ctypes.c_uint16 * TURNS),
         ("hash_modulus", ctypes.c_uint64),
         ("hash_multiplier", ctypes.c_uint64),
         ("hash_powers", ctypes.c_uint64 * 32),
@@ -326,4 +329,4 @@ def _networks(networks: Sequence[Network]) -> "ctypes.Array[_Network]":
 
 def _type_places() -> list[int]:
     """Return the row of counters for each type; index 0 is for types without a row."""
-    return [stats.answer_place(number, 0) // len(stats.RCODES) for number in range(_TYPES)]
+    return [stats.answer_place(number, 0) // len(stats.RCODES) for number in range(TYPES)]

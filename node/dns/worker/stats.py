@@ -7,6 +7,8 @@ Each worker writes only its own line, so no lock is needed. A line has the respo
 import mmap
 from collections.abc import Iterable, Sequence
 
+from node.stats import samples
+
 TYPES = {
     1: "A",
     2: "NS",
@@ -25,7 +27,7 @@ TYPES = {
     257: "CAA",
 }
 OTHER = "other"
-RCODES = ("NOERROR", "FORMERR", "SERVFAIL", "NXDOMAIN", "NOTIMP", "REFUSED", "YXDOMAIN", OTHER)
+RCODES = samples.RCODES
 
 _TYPE_PLACES = {number: place for place, number in enumerate(TYPES)}
 _ANSWERS = (len(TYPES) + 1) * len(RCODES)

@@ -178,9 +178,9 @@ CASES: dict[str, tuple[dict[str, Any], list[EndpointFacts], list[str]]] = {
     "13 new endpoint waits": (PUBLISHED_FALLBACK, [new(B), up(IPV6)], [IPV6, A]),
     "13 no endpoint waits": (PUBLISHED_FALLBACK, [up(B, override="drain"), up(IPV6)], [IPV6]),
     "13 IPv6 is enough": (STANDBY | PUBLISHED_FALLBACK, [up(IPV6), up(B, priority=2)], [IPV6]),
-    # docs/limitations.md lists this under "Dead servers that stay in DNS".
     "14": ({}, [down(A), foreign(B)], [A]),
     "14 beside one that is up": (TWO, [up(A), foreign(B)], [A]),
+    # docs/limitations.md warns of this under "Wrong servers in DNS".
     "14 no other": ({}, [up(A, override="drain"), foreign(B)], [B]),
     "14 wrong check": ({}, [foreign(A), foreign(B), down(C)], [A, B]),
     "14 forced up": ({}, [up(A), foreign(B, override="up")], [A, B]),

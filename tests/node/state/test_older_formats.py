@@ -1,7 +1,7 @@
 """Log entries whose effect is wrong in a released format.
 
 Nodes of two versions would disagree if one of them corrected it. So a correction needs a new format, and the old one
-keeps its effect: see docs/development/formats.md. docs/limitations.md lists what is not corrected yet.
+keeps its effect: see docs/development/formats.md.
 """
 
 import pytest

@@ -489,6 +489,40 @@ def test_receiver_that_the_leader_lacks_gets_the_end_after_a_restart_of_all(tmp_
     assert nodes.run(LONG) == [("ns2", "problem.ended", "answers_slow ns2")]
 
 
+def test_pager_that_the_leader_lacks_gets_the_end_of_a_problem_that_returns_as_a_warning() -> None:
+    nodes = Nodes(pager=Subscription(severity="critical"))
+    nodes.without_receivers = {"ns1"}
+    nodes.run(LONG, SeenProblem("answers_slow", "ns2", "critical", "ns2 is slow"))
+    nodes.run(ROUNDS_TO_END)
+    nodes.run(LONG, SLOW)
+    nodes.run(LONG)
+    assert [body["event"] for body in nodes.received] == ["problem.started", "problem.ended"]
+
+
+def test_pager_gets_the_end_of_a_warning_that_was_critical_only_on_a_node_that_restarts(tmp_path: Path) -> None:
+    nodes = Nodes(tmp_path, pager=Subscription(severity="critical"))
+    nodes.run(LONG, SLOW)
+    majority = nodes.running
+    nodes.running = {"ns3": majority.pop("ns3")}
+    nodes.run(LONG, SeenProblem("answers_slow", "ns2", "critical", "ns2 is slow"))
+    nodes.running = majority
+    nodes.run(LONG)
+    nodes.start("ns3")
+    nodes.run(LONG)
+    # The end is overdue for all nodes, so two may send it, with the same ID.
+    events = {body["id"]: body["event"] for body in nodes.received}
+    assert list(events.values()) == ["problem.started", "problem.ended"]
+
+
+def test_pager_that_has_got_the_end_hears_nothing_of_a_later_warning() -> None:
+    nodes = Nodes(pager=Subscription(severity="critical"))
+    nodes.run(LONG, SeenProblem("answers_slow", "ns2", "critical", "ns2 is slow"))
+    nodes.run(ROUNDS_TO_END)
+    nodes.run(LONG, SLOW)
+    nodes.run(LONG)
+    assert [body["event"] for body in nodes.received] == ["problem.started", "problem.ended"]
+
+
 def test_nothing_waits_for_a_deleted_receiver(tmp_path: Path) -> None:
     nodes = Nodes(tmp_path)
     nodes.run(LONG, SLOW)

@@ -11,7 +11,7 @@ from node.api_types.dnssec import PrivateKeys, SignedZone, ZoneSigned
 from node.cli.api_address import segment
 from node.cli.decoding import decode_result
 from node.cli.errors import os_reason, usage
-from node.cli.machine.atomic_files import PRIVATE, NewFile, write_new_output
+from node.cli.machine.atomic_files import PRIVATE, NewFile, write_new
 from node.cli.main import Group
 from node.cli.options import client_options, complete_signed_zones, complete_zones
 from node.cli.output import Column, Json, Printer, field_column, report, write_stderr
@@ -351,7 +351,7 @@ def export_keys(session: Session, zone: str, out: Path | None) -> None:
             stem = key.name.replace("/", "_")  # the name of a zone can have a slash (RFC 2317)
             files[out / f"{stem}{_PUBLIC_SUFFIX}"] = NewFile(key.public_key.encode(), PRIVATE)
             files[out / f"{stem}{_PRIVATE_SUFFIX}"] = NewFile(key.private_key.encode(), PRIVATE)
-        write_new_output(files)
+        write_new(files)
         for path in files:
             session.out.line(f"created  {path}")
     elif not session.out.is_for_people:

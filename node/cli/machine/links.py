@@ -9,6 +9,7 @@ import errno
 import os
 import re
 import stat
+from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -68,6 +69,14 @@ def resolve_path(path: Path, descriptors: contextlib.ExitStack) -> ResolvedPath:
         else:
             return ResolvedPath(folder, name)
     raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), str(path))
+
+
+@contextlib.contextmanager
+def open_parent(path: Path) -> Iterator[int | None]:
+    """Open the folder of a path for use as ``dir_fd``. Raises ``OSError`` like ``resolve_path``."""
+    with contextlib.ExitStack() as descriptors:
+        # Unlike the name itself, ".." is never a link that would lead to another folder.
+        yield resolve_path(path.parent / "..", descriptors).folder
 
 
 def _split(path: str) -> list[str]:

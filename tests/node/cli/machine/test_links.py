@@ -9,7 +9,7 @@ import pytest
 
 from node.cli.errors import ExitCode, Failure
 from node.cli.machine import atomic_files
-from node.cli.machine.atomic_files import NewFile, open_new, replacing, write_new_output
+from node.cli.machine.atomic_files import NewFile, keep_copy, open_new, remove_files, replacing, write_new
 from tests.node.cli.fake import Serve
 from tests.support.cli.results import Qdns, Result, RunCommands
 from tests.support.repository import ROOT
@@ -75,6 +75,13 @@ def test_command_refuses_the_link_of_another_user(
     assert not (backups / "link/new").exists()
 
 
+def test_init_refuses_the_link_of_another_user(qdns: Qdns, backups: Path) -> None:
+    make_link(f"{backups}/link", "../etc")
+    result = qdns("init", "--node=ns1=192.0.2.1", "--out", f"{backups}/link/new")
+    assert REFUSAL in result.err
+    assert not (backups / "link/new").exists()
+
+
 def test_config_import_refuses_the_link_of_another_user(qdns: Qdns, backups: Path) -> None:
     make_link(f"{backups}/link", "../etc")
     result = qdns(
@@ -95,6 +102,31 @@ def test_new_ca_refuses_the_link_of_another_user_before_any_change(qdns: Qdns, b
     result = qdns("cert", "new-ca", "--directory", f"{backups}/own")
     assert REFUSAL in result.err
     assert read_files(backups) == before
+
+
+def test_new_ca_puts_the_old_key_behind_no_link_of_another_user(qdns: Qdns, backups: Path) -> None:
+    nodes = ["--node=ns1=192.0.2.1", "--node=ns2=192.0.2.2", "--node=ns3=192.0.2.3"]
+    assert qdns("init", *nodes, "--out", f"{backups}/own").code == 0
+    os.chown(backups / "own/offline", STRANGER, STRANGER)
+    make_link(f"{backups}/own/offline/old", f"{backups.parent}/etc")
+    before = read_files(backups.parent)
+    result = qdns("cert", "new-ca", "--directory", f"{backups}/own")
+    assert REFUSAL in result.err
+    assert read_files(backups.parent) == before
+
+
+@pytest.mark.usefixtures("backups")
+def test_link_to_the_original_is_no_copy() -> None:
+    make_link("backups/copy", "../etc/shadow")
+    with pytest.raises(Failure, match=REFUSAL):
+        keep_copy(Path("etc/shadow"), Path("backups/copy"))
+
+
+@pytest.mark.usefixtures("backups")
+def test_nothing_is_removed_behind_the_link_of_another_user() -> None:
+    make_link("backups/link", "../etc")
+    with pytest.raises(PermissionError, match=REFUSAL):
+        remove_files([Path("backups/link/shadow")], None)
 
 
 def read_files(folder: Path) -> dict[Path, bytes]:
@@ -132,7 +164,7 @@ def test_key_export_creates_folders_behind_a_link_of_root(
 def test_refusal_removes_the_output_that_was_already_written() -> None:
     make_link("backups/link", "../etc")
     with pytest.raises(Failure, match=REFUSAL):
-        write_new_output({Path("backups/first"): NewFile(DATA), Path("backups/link/second"): NewFile(DATA)})
+        write_new({Path("backups/first"): NewFile(DATA), Path("backups/link/second"): NewFile(DATA)})
     assert list(Path("backups").iterdir()) == [Path("backups/link")]
 
 
@@ -142,8 +174,7 @@ def test_key_goes_into_no_pipe_that_appears_after_the_check(monkeypatch: pytest.
     os.mkfifo("backups/key")
     reader = os.open("backups/key", os.O_RDONLY | os.O_NONBLOCK)
     with os.fdopen(reader, "rb") as pipe:
-        with pytest.raises(Failure, match="file exists"):
-            write_new_output({Path("backups/key"): NewFile(DATA)})
+        write_new({Path("backups/key"): NewFile(DATA)})
         assert not pipe.read()
 
 

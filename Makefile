@@ -60,7 +60,7 @@ check-live:  ## test with real nodes, name servers and a browser (clusters need 
 		--max-worker-restart 0 --ignore $(FAILURES) $(PYTEST_ARGS) $(LIVE)
 
 # These tests run six clusters at once. With other tests beside them, nodes are starved and do not become ready.
-check-failures:  ## cause each failure of docs/reference/failures.md in a real cluster (as root)
+check-failures:  ## cause each failure of docs/guides/troubleshooting.md in a real cluster (as root)
 	$(PYTHON) -m pytest -q -m '' $(PYTEST_ARGS) $(FAILURES)
 
 check-release:  ## install what is needed, and test the package, the image, the benchmarks and the test tools (as root on Debian)

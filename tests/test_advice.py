@@ -23,7 +23,7 @@ class Advice:
 _NODE = "node/cli/commands/node.py"
 _DAMAGE = [
     "docs/reference/storage.md:Damaged data directory",
-    "docs/guides/troubleshoot-cluster.md:What can go wrong",
+    "docs/guides/troubleshooting.md:Other symptoms of a node",
     "raft/errors.py:recovery_advice",
     "raft/errors.py:__init__",
     "raft/storage/compaction.py:_unusable",
@@ -45,7 +45,7 @@ ADVICE = {
         [
             *_DAMAGE,
             "docs/reference/storage.md:Disks",
-            "docs/reference/failures.md:Failures",
+            "docs/guides/troubleshooting.md:Failures",
             "docs/reference/storage.md:Lost data directory",
             f"{_NODE}:create_node",
             f"{_NODE}:replace_node",
@@ -127,7 +127,7 @@ ADVICE = {
             *_DAMAGE,
             "docs/reference/storage.md:Data that was set aside",
             "docs/reference/storage.md:Different data",
-            "docs/reference/failures.md:Failures",
+            "docs/guides/troubleshooting.md:Failures",
             "docs/guides/lost-majority.md:2. Stop the survivor and preview the change",
             "docs/guides/lost-majority.md:3. Continue as a cluster of one node",
             f"{_NODE}:force_new_cluster",

@@ -20,7 +20,8 @@ from tests.support.documents import ROOT, blocks
 
 PAGE = ROOT / "docs" / "reference" / "monitoring.md"
 EVENTS_PAGE = PAGE.with_name("events.md")
-TEXT = "".join(page.read_text() for page in (PAGE.with_name("problems.md"), EVENTS_PAGE, PAGE))
+PROBLEMS_PAGE = ROOT / "docs" / "guides" / "troubleshooting.md"
+TEXT = "".join(page.read_text() for page in (PROBLEMS_PAGE, EVENTS_PAGE, PAGE))
 
 
 def section(heading: str) -> str:
@@ -44,8 +45,7 @@ def test_every_problem_is_listed() -> None:
     assert "probes_stale" in problems
 
     # A problem that is not a fault may have its row in the table of failures instead.
-    failures = PAGE.with_name("failures.md").read_text()
-    failure_rows = "".join(re.findall(r"^\|.*", failures, re.MULTILINE))
+    failure_rows = "".join(re.findall(r"^\|.*", section("Failures"), re.MULTILINE))
     codes = faults | {ANSWERS_SLOW} | (problems - set(re.findall(r"`(\w+)`", failure_rows)))
     assert codes - set(re.findall(r"^\| `(\w+)` \|", section("Problems"), re.MULTILINE)) == set()
 

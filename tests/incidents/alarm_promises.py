@@ -1,4 +1,4 @@
-"""What ``problems.md`` and ``events.md`` promise about the notifications of problems, nodes and the quorum."""
+"""What ``troubleshooting.md`` and ``events.md`` promise about the notifications of problems, nodes and the quorum."""
 
 from collections import defaultdict
 from itertools import pairwise

@@ -1,4 +1,4 @@
-"""The table of failures in docs/reference/failures.md."""
+"""The table of failures in docs/guides/troubleshooting.md."""
 
 import re
 from dataclasses import dataclass
@@ -18,9 +18,8 @@ class Report:
 
 def read_failures() -> dict[str, list[Report]]:
     """Return the reports of each row, in their order, by the text of the first column; none if "nobody" is notified."""
-    section = (
-        (ROOT / "docs" / "reference" / "failures.md").read_text().split("\n## Failures\n")[1].split("\n## ")[0]
-    )
+    page = (ROOT / "docs" / "guides" / "troubleshooting.md").read_text()
+    section = page.split("\n## Failures\n")[1].split("\n## ")[0]
     _head, _rule, *rows = (line for line in section.splitlines() if line.startswith("|"))
     failures = {}
     for row in rows:

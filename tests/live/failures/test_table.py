@@ -1,4 +1,4 @@
-"""Every row of the table of failures in docs/reference/failures.md is true for real nodes.
+"""Every row of the table of failures in docs/guides/troubleshooting.md is true for real nodes.
 
 Most of the time goes into waiting for notifications. So several clusters run at the same time, and failures that do not
 disturb each other happen together. ``-k 'disk and full'`` runs only the cluster of that row, up to its step.

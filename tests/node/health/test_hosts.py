@@ -1,4 +1,4 @@
-"""How the nodes agree on the addresses and the TTL of a host name; see docs/reference/host-lookups.md."""
+"""How the nodes agree on the addresses and the TTL of a host name; see docs/guides/host-name-endpoints.md."""
 
 import pytest
 

@@ -58,7 +58,7 @@ RELATED_PAGES = {
     "tsig": ("dynamic-updates secondaries", "dns"),
     "undo": ("undo", "audit"),
     "upgrade": ("upgrade upgrade-kubernetes", "upgrades"),
-    "user": ("users two-factor forgotten-password", "access"),
+    "user": ("users", "access"),
     "version": ("upgrade", ""),
     "wait": ("patch-server move-server", "waiting"),
     "zone": ("add-domain secondary-zone", "zones"),

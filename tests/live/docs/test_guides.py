@@ -25,7 +25,6 @@ SAFETY_PAGES = {
     "customers",
     "dashboard",
     "dynamic-updates",
-    "forgotten-password",
     "home-router",
     "lets-encrypt",
     "lost-majority",
@@ -42,7 +41,6 @@ SAFETY_PAGES = {
     "single-sign-on",
     "split-horizon",
     "test-restore",
-    "two-factor",
     "upgrade",
     "users",
 }

@@ -1,4 +1,4 @@
-"""Follow docs/reference/import-servers.md with real name servers."""
+"""Follow docs/reference/imports.md with real name servers."""
 
 import os
 import signal
@@ -21,7 +21,7 @@ from tests.support.wait import wait_until
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 
 SCHEMA = Path("/usr/share/pdns-backend-sqlite3/schema/schema.sqlite3.sql")
-PAGE = ROOT / "docs" / "reference" / "import-servers.md"
+PAGE = ROOT / "docs" / "reference" / "imports.md"
 BIND_ZONES = [f"customer{number}.example" for number in range(5)]
 ZONE = """\
 $TTL 300

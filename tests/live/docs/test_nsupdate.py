@@ -1,6 +1,6 @@
 """Dynamic updates in both directions, with nsupdate and BIND.
 
-The tests follow the README and docs/reference/migration.md.
+The tests follow the README and docs/reference/imports.md.
 """
 
 from pathlib import Path
@@ -20,7 +20,7 @@ pytestmark = [
     pytest.mark.skipif(Named.missing(), reason="needs BIND"),
 ]
 
-MIGRATION = ROOT / "docs" / "reference" / "migration.md"
+MIGRATION = ROOT / "docs" / "reference" / "imports.md"
 
 
 def write_key(shell: Shell, name: str) -> None:

@@ -28,6 +28,8 @@ class MutedEvents:
         """Why each problem that has not ended is muted, by ``incident_key``; None if it was sent."""
         self._flapping: set[tuple[str, str]] = set()
         """The problems in ``_open`` that a hold has kept from ending."""
+        self._wholly_down: set[tuple[str, str]] = set()
+        """The outages in ``_open`` that were sent as those of the whole service, not only of IPv4."""
         self._failed_at_ms: dict[tuple[str, str], int] = {}
         """The time of the latest event about a failed delivery, by its kind and receiver."""
 
@@ -43,6 +45,7 @@ class MutedEvents:
             self._reasons.clear()
             self._open.clear()
             self._flapping.clear()
+            self._wholly_down.clear()
             self._failed_at_ms.clear()
 
         first = first_number(state)
@@ -73,6 +76,9 @@ class MutedEvents:
         ):
             return "repeated"  # the problem began before the maintenance
 
+        if "widened" in event.data and key in self._wholly_down:
+            return "repeated"  # receivers were not told that IPv6 worked meanwhile
+
         reason: MuteReason | None = None
         if "drained" in event.data:
             reason = "drained"
@@ -86,6 +92,8 @@ class MutedEvents:
             return "flapping"
         if phase == "problem" and not was_sent:
             self._open[key] = reason
+        if event.kind == "service.down" and reason is None and "family" not in event.data:
+            self._wholly_down.add(key)
         return reason
 
     def _note_failed_delivery(self, event: Event) -> MuteReason | None:
@@ -113,6 +121,7 @@ class MutedEvents:
             return "flapping"
 
         self._flapping.discard(key)
+        self._wholly_down.discard(key)
         return reason
 
     def _is_down(self, state: State, number: int, service: str) -> bool:

@@ -11,6 +11,7 @@ from node.health.check import NO_CHECK, Check
 from node.health.fail_open import read_fail_open
 from node.health.flap_damping import Failback
 from node.health.service import Endpoint, IpAddress
+from node.notify.muting import MutedEvents
 from node.state.model.command import CastVotes, DeleteService, HealthVote, PutService
 from node.state.model.command_types import EndpointKey, SetOverrides, WithdrawnVote, WithdrawVotes
 from node.state.state import ServiceState
@@ -204,6 +205,24 @@ def test_second_alert_follows_if_ipv6_fails_during_the_wait_for_ipv4() -> None:
     cluster.alerts()
     cluster.vote(EU, STANDBY_IPV6, up=False)
     assert cluster.alerts() == ["service.down"]
+
+
+@pytest.mark.parametrize(("is_ipv6_dead", "alerts"), [(True, 1), (False, 2)])
+def test_receivers_hear_once_that_the_whole_service_is_down(is_ipv6_dead: bool, alerts: int) -> None:
+    cluster = HostCluster()
+    cluster.do(pool(EU, DEAD, NEW_IPV6, separate_families=True))
+    for _ in range(2):  # each outage counts by itself
+        cluster.vote(EU, DEAD, up=True)
+        cluster.vote(EU, NEW_IPV6, up=not is_ipv6_dead)
+        first = cluster.state.events_next
+        cluster.vote(EU, DEAD, up=False)
+        for is_up in (True, False, True, False):
+            cluster.vote(EU, NEW_IPV6, up=is_up)
+        state = cluster.state
+        downs = [
+            number for number in range(first, state.events_next) if state.events[number].kind == "service.down"
+        ]
+        assert sum(MutedEvents().find_reason(state, number) is None for number in downs) == alerts
 
 
 def test_wait_does_not_widen_a_loss_of_ipv4() -> None:

@@ -105,7 +105,7 @@ def test_certificate_warning_is_a_problem_until_it_ends(api: Api) -> None:
     status = read_status(cluster.context(), peers(cluster))
     assert status["problems"][0]["code"] == "endpoint_certificate_ends"
     assert status["problems"][0]["severity"] == "warning"
-    assert f"192.0.2.10: {warning}" in status["problems"][0]["text"]
+    assert f"192.0.2.10: {warning}, as seen by ns2" in status["problems"][0]["text"]
     assert f"192.0.2.10: {warning}" in text(api.get(SERVICE).text)
 
     cluster.vote("192.0.2.10", True, "ns2")

@@ -59,6 +59,16 @@ def test_advice_about_outdated_answers_names_that_node_and_not_the_leader(cluste
     assert f"ns1: {advice}" not in page
 
 
+def test_each_exposed_file_keeps_its_advice(cluster: FakeCluster) -> None:
+    faults.begin(Fault("secret_exposed", "warning", "run: chmod 600 /tls/ns1.key"))
+    other = {"code": "secret_exposed", "severity": "warning", "text": "run: chmod 600 /tls/ns3.key"}
+    status = build_status(decided(cluster).context(), peers(cluster, faults=[other]))
+    assert sorted(problem.text for problem in merge_problems(status)) == [
+        "ns1: run: chmod 600 /tls/ns1.key (also on ns2)",
+        "ns3: run: chmod 600 /tls/ns3.key",
+    ]
+
+
 def test_one_cause_is_one_problem(cluster: FakeCluster) -> None:
     for zone in ("a1.test", "a2.test"):
         faults.begin(Fault("zone_not_signed", "warning", f"cannot sign {zone}", zone), zone)

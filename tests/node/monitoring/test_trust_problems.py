@@ -1,6 +1,7 @@
 """Certificates, refusals and clocks in the status: who is meant, what is wrong, what to do."""
 
 from dataclasses import replace
+from typing import Any
 
 import msgspec
 import pytest
@@ -50,6 +51,12 @@ def test_unusable_certificate() -> None:
     ((code, _, text),) = told(ending("ns2", 300, "The node cannot use the key /k: denied."))
     assert code == "certificate_unusable"
     assert text == "ns2 still uses its old certificate: The node cannot use the key /k: denied."
+
+
+@pytest.mark.parametrize(("state", "codes"), [("unreachable", []), ("ready", ["node_refused"])])
+def test_frozen_node_has_refused_nothing(state: Any, codes: list[str]) -> None:
+    observer = NodeStatus("ns1", refusals={"ns3": Refusal("timeout", "").reason})
+    assert [code for code, *_ in told(observer, NodeStatus("ns3", state=state))] == codes
 
 
 def test_refused_node() -> None:

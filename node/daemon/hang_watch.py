@@ -7,6 +7,7 @@ unhealthy, and a node in the background has no supervisor at all.
 
 import sys
 import threading
+import time
 import traceback
 
 import structlog
@@ -42,10 +43,11 @@ class HangWatch:
             self._has_ended.set()
 
     def _watch(self, loop_thread: int) -> None:
-        while not self._has_ended.wait(ROUND_S):
-            self._silent_rounds += 1
+        while not self._has_ended.is_set():
             if self._silent_rounds > SILENT_ROUNDS_MAX:
                 _exit_with_stack(loop_thread)
+            time.sleep(ROUND_S)  # with an old C library, ``Event.wait`` lasts longer if the clock is set back
+            self._silent_rounds += 1
 
 
 def _exit_with_stack(loop_thread: int) -> None:

@@ -19,15 +19,25 @@ from node.state.notification import NotificationError, has_lost_alert
 from node.state.state import ReceiverProgress, State
 
 
+def _find_unreadable(context: ApiContext) -> dict[str, str]:
+    """Return why this node cannot use a receiver of the cluster or of its file, by name."""
+    if context.has_zone_view:
+        return {}
+    settings = context.notifier.settings
+    reasons = {name: reason for (kind, name), reason in context.unreadable().items() if kind == "receiver"}
+    return reasons | {name: why for name, why in settings.unreadable.items() if name not in settings.receivers}
+
+
 def _iter_statuses(context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[NotifyStatus]:
     """Yield the status of each receiver. Of an unreadable one, only the name and the problem are known."""
     usable = {receiver.name: receiver for receiver in context.receivers()}
+    unreadable = _find_unreadable(context)
     for name in keys:
         receiver = usable.get(name) or ReceiverStatus(
             name, kind="", address="", progress=None, subscription=Subscription(events=())
         )
         progress = receiver.progress or ReceiverProgress(0, 0)
-        problem = context.unreadable().get(("receiver", name), "")
+        problem = unreadable.get(name, "")
         yield NotifyStatus(
             name=name,
             kind=receiver.kind,
@@ -57,7 +67,8 @@ def _describe_progress(progress: ReceiverProgress | None) -> ReceiverCondition:
 
 
 def _list_receivers(context: ApiContext, state: State) -> dict[str, int]:
-    return list_tables(context, state, "receiver", (receiver.name for receiver in context.receivers()))
+    tables = list_tables(context, state, "receiver", (receiver.name for receiver in context.receivers()))
+    return dict(sorted((dict.fromkeys(_find_unreadable(context), 0) | tables).items()))
 
 
 RECEIVERS = add_routes(
@@ -106,8 +117,7 @@ async def send_test(context: ApiContext, name: str) -> ReceiverTest:
 
 def _explain_missing_receiver(context: ApiContext, name: str) -> Problem:
     """Return why the notifier lacks a receiver. It also lacks those whose secrets this node cannot use."""
-    reason = context.notifier.settings.unreadable.get(name) or context.unreadable().get(("receiver", name))
-    if reason:
+    if reason := _find_unreadable(context).get(name):
         hint = "correct the secret and reload this node, or send the test from another node"
         return Problem("unreachable", f"{context.node} cannot use the receiver {name}: {reason}", hint)
     return Problem("not_found", f"there is no receiver {name}", RECEIVER.list_command)

@@ -66,6 +66,12 @@ def test_notification(cluster: FakeCluster) -> None:
     assert missing.json()["hint"] == "qdns notify list"
 
 
+def test_receiver_of_the_file_with_an_unreadable_secret_is_listed(cluster: FakeCluster) -> None:
+    settings = NotifierSettings("test", unreadable={"ops": "the secret file:/hook is empty"})
+    (row,) = Api(cluster, notifier__settings=settings).get("/v1/notify").json()["items"]
+    assert {"name": "ops", "state": "unreadable", "source": "file"}.items() <= row.items()
+
+
 def test_notification_names_the_unreadable_secret_of_a_receiver_in_the_file(cluster: FakeCluster) -> None:
     settings = NotifierSettings("test", unreadable={"ops": "the secret file:/hook is empty"})
     reply = Api(cluster, notifier__settings=settings).call("POST", "/v1/notify/ops/test")

@@ -8,6 +8,7 @@ import pytest
 
 from node.api.server import ApiServer
 from node.cli import session
+from node.cli.errors import ExitCode
 from node.cli.first_results import TEST_TIMEOUT_S
 from node.notify import chat, mail, program, webhook
 from node.state.notification import NotificationError
@@ -31,6 +32,7 @@ def test_command_outlasts_the_timeout_of_other_requests(
         result = await asyncio.to_thread(
             qdns, "notify", "test", "ops", "--api", f"http://{server.addresses[0]}"
         )
+        assert result.code == ExitCode.UNREACHABLE
         return result.err
 
     send_test = AsyncMock(side_effect=wait_for_silent_server)

@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 
+from node.notify.retry_after import describe_status
 from node.notify.settings import Webhook
 from node.state.notification import REFUSING_STATUSES, Notification, NotificationError
 from node.util.http_client import HttpError, Limits, fetch
@@ -60,7 +61,7 @@ async def send_webhook(
         raise NotificationError(f"the receiver cannot be reached ({error})") from None
     status = response.status_code
     if not 200 <= status < 300:
-        text = f"the receiver answered HTTP {status}"
+        text = f"the receiver answered {describe_status(response)}"
         if reply := one_line(response.content.decode("utf-8", "replace"), _REPLY_CHARACTERS_MAX):
             text += f": {reply}"
         raise NotificationError(text, is_permanent=status in REFUSING_STATUSES)

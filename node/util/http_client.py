@@ -6,6 +6,7 @@ reads the body of a redirect without a limit.
 """
 
 import contextlib
+import email.utils
 import http.client
 import io
 import os
@@ -31,6 +32,7 @@ from urllib3.exceptions import InvalidHeader
 from node.util.host_lookup import find_addresses, forget_addresses
 from node.util.paths import is_dir
 
+RETRY_AFTER_MAX_S = 3_600.0
 _PIECE_BYTES = 65_536
 _HEAD_BYTES_MAX = 64 * 1024
 """Limit for interim responses and the final header together."""
@@ -317,3 +319,19 @@ class ConnectionPool(HTTPAdapter):
         """Keep requests from adding its own CA certificates to the caller's context."""
         if not isinstance(verify, ssl.SSLContext):
             super().cert_verify(conn, url, verify, cert)  # type: ignore[no-untyped-call]
+
+
+def retry_after_s(headers: Mapping[str, str]) -> float:
+    """Return the delay that the response asks for, in seconds; 0 without one."""
+    value = headers.get("Retry-After", "").strip()
+    wait_s = 0.0
+    if value.isdecimal():
+        wait_s = float(value)
+    elif value:
+        try:
+            wait_s = email.utils.parsedate_to_datetime(value).timestamp() - time.time()
+        except ValueError, OverflowError:
+            wait_s = 0.0
+    elif headers.get("RateLimit-Remaining") == "0" and headers.get("RateLimit-Reset", "").isdecimal():
+        wait_s = float(headers["RateLimit-Reset"]) - time.time()
+    return min(max(wait_s, 0.0), RETRY_AFTER_MAX_S)

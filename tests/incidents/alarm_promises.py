@@ -1,8 +1,9 @@
 """What ``troubleshooting.md`` and ``events.md`` promise about the notifications of problems, nodes and the quorum."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from itertools import pairwise
 
+from node.state.event_queries import newest_events
 from tests.incidents.cluster import (
     NO_QUORUM,
     OBSERVED,
@@ -65,6 +66,13 @@ def check_alarms(cluster: IncidentCluster, inbox: Inbox, end_s: float) -> None:
     for at_s in sorted({*changes_s, end_s})[1:]:
         for key in sorted(keys):
             _check_last_word(cluster, inbox, key, by_problem[key], at_s - 0.001)
+
+
+def check_event_list(cluster: IncidentCluster) -> None:
+    """Check that the end of a problem is stored once, however many nodes have reported it."""
+    ends = [event for event in newest_events(cluster.state) if event.kind == "problem.ended"]
+    counts = Counter((event.subject, *event.data.items()) for event in ends)
+    assert [end for end, count in counts.items() if count > 1] == []
 
 
 def _check_reason(cluster: IncidentCluster, inbox: Inbox, body: Body, where: str) -> None:

@@ -13,7 +13,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from node.notify.settings import Receiver, Subscription, Webhook
-from tests.incidents.alarm_promises import SETTLING_S, check_alarms
+from tests.incidents.alarm_promises import SETTLING_S, check_alarms, check_event_list
 from tests.incidents.cluster import IncidentCluster, now_s
 from tests.incidents.event_promises import RETRY_MAX_S, check_alerts, check_deliveries
 from tests.incidents.steps import HOOK, OTHER_RECEIVERS, PROBLEMS, SERVICES, ClusterSteps, ServiceSteps
@@ -127,6 +127,7 @@ def _run(
         end_s = now_s()
         await asyncio.gather(*(node.stop() for node in cluster.nodes.values()))
         check_alerts(cluster)
+        check_event_list(cluster)
         for inbox in cluster.inboxes.values():
             check_deliveries(cluster, inbox)
             check_alarms(cluster, inbox, end_s)

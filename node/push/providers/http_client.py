@@ -1,9 +1,7 @@
 """The base class of providers with an HTTP API; it turns responses into data or a ``PushError``."""
 
 import asyncio
-import email.utils
 import json
-import time
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -16,7 +14,7 @@ from requests.auth import AuthBase
 
 from node.push.errors import PushError, Scope
 from node.push.pacing import PacedRequest, Pacer, Rate
-from node.util.http_client import ConnectionPool, HttpError, Limits, fetch
+from node.util.http_client import ConnectionPool, HttpError, Limits, fetch, retry_after_s
 from node.util.text import one_line
 from node.util.threads import run_in_own_thread
 from node.zone.name import Name, to_text
@@ -26,7 +24,6 @@ READ_TIMEOUT_S = 10.0
 DEADLINE_S = 20.0
 BODY_BYTES_MAX = 32 * 1024 * 1024
 PAGES_MAX = 1_000
-RETRY_AFTER_MAX_S = 3_600.0
 _MESSAGE_CHARACTERS_MAX = 120
 _MESSAGE_KEYS = (
     "error_chain",
@@ -283,22 +280,6 @@ def error_message(data: Any) -> str:
         if message := error_message(candidate):
             return message
     return ""
-
-
-def retry_after_s(headers: Mapping[str, str]) -> float:
-    """Return the delay that the response asks for, in seconds; 0 without one."""
-    value = headers.get("Retry-After", "").strip()
-    wait_s = 0.0
-    if value.isdecimal():
-        wait_s = float(value)
-    elif value:
-        try:
-            wait_s = email.utils.parsedate_to_datetime(value).timestamp() - time.time()
-        except ValueError, OverflowError:
-            wait_s = 0.0
-    elif headers.get("RateLimit-Remaining") == "0" and headers.get("RateLimit-Reset", "").isdecimal():
-        wait_s = float(headers["RateLimit-Reset"]) - time.time()
-    return min(max(wait_s, 0.0), RETRY_AFTER_MAX_S)
 
 
 def _quote(text: str) -> str:

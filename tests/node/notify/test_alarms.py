@@ -105,7 +105,7 @@ class Nodes:
         self.message_sizes.append(len(notifications))
         return "HTTP 200"
 
-    async def _record(self, report: ReportNode | ReportProblem) -> bool:
+    async def _record(self, report: ReportNode | ReportProblem, _request_id: object) -> bool:
         if self.has_log:
             self.recorded.append(report.detail)
             self.reports.append(report)
@@ -523,6 +523,31 @@ def test_pager_that_has_got_the_end_hears_nothing_of_a_later_warning() -> None:
     assert [body["event"] for body in nodes.received] == ["problem.started", "problem.ended"]
 
 
+@pytest.mark.parametrize(
+    ("channel", "events"),
+    [(Webhook("https://other.example.net/"), ["problem.started"]), (Webhook(HOOK.url, b"new secret"), [])],
+)
+def test_new_receiver_with_an_old_name_gets_the_open_alarms(channel: Webhook, events: list[str]) -> None:
+    nodes = Nodes(ops=Subscription(), team=Subscription())
+    nodes.run(LONG, SLOW)
+    team = nodes.settings.receivers["team"]
+    nodes.settings = NotifierSettings("prod", {"team": team})
+    nodes.run(1, SLOW)
+    nodes.settings = NotifierSettings("prod", {"team": team, "ops": Receiver("ops", channel)})
+    assert [event for _, event, _ in nodes.run(LONG, SLOW)] == events
+    assert [event for _, event, _ in nodes.run(LONG)] == ["problem.ended"] * 2
+
+
+def test_alarm_waits_as_long_as_the_receiver_asks() -> None:
+    nodes = Nodes()
+    del nodes.running["ns2"], nodes.running["ns3"]
+    nodes.errors[SLOW.code] = NotificationError("the receiver answered HTTP 429 (retry after 60 s)")
+    nodes.run(ROUNDS_TO_BEGIN["warning"], SLOW)
+    nodes.errors.clear()
+    assert nodes.run(12, SLOW) == []
+    assert len(nodes.run(1, SLOW)) == 1
+
+
 def test_nothing_waits_for_a_deleted_receiver(tmp_path: Path) -> None:
     nodes = Nodes(tmp_path)
     nodes.run(LONG, SLOW)
@@ -615,7 +640,7 @@ def test_alarm_that_waits_behind_a_slow_one_is_sent_only_if_it_is_still_due(
         sent.append(f"{notifications[0].name} {notifications[0].event.subject}")
         return "HTTP 200"
 
-    async def record(report: ReportNode | ReportProblem) -> bool:
+    async def record(report: ReportNode | ReportProblem, _request_id: object) -> bool:
         await is_accepted.wait()
         recorded.append(report.detail)
         return True

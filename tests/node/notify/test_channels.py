@@ -30,6 +30,7 @@ from node.notify import chat, chat_requests, mail, program, webhook
 from node.notify.chat import is_supported, send_chat
 from node.notify.mail import build_message, send_mail
 from node.notify.program import run_script
+from node.notify.retry_after import read_asked_wait_s
 from node.notify.settings import Chat, Mail, Script, Webhook
 from node.notify.webhook import send_webhook
 from node.state.notification import Notification, NotificationError, PartlyAcceptedError, local_event
@@ -38,6 +39,7 @@ from node.util.http_client import HttpError, Limits, fetch
 from tests.support.notify.chat_server import ChatServer
 from tests.support.notify.chat_services import Ntfy
 from tests.support.notify.mail_server import LISTED_DOMAIN, MailServer
+from tests.support.probe.virtual_time import run_virtually
 from tests.support.wait import wait_until
 
 DOWN = Event(
@@ -134,6 +136,16 @@ def test_webhook_errors(status: int, is_permanent: bool) -> None:
     assert other_server.requests == []
     assert str(caught.value) == f"the receiver answered HTTP {status}: because [31m of this"
     assert "hidden" not in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("status", "header", "wait_s"), [(429, "30", 30), (503, "86400", 300), (429, "soon", 0), (404, "30", 0)]
+)
+def test_webhook_asks_for_a_wait(status: int, header: str, wait_s: int) -> None:
+    receiver = WebhookServer(status, {"Retry-After": header}, b"slow down")
+    with serving(receiver.server), pytest.raises(NotificationError) as caught:
+        asyncio.run(send_webhook(Webhook(receiver.url), NOTIFICATION, "ns1"))
+    assert read_asked_wait_s(str(caught.value)) == wait_s
 
 
 def test_unreachable_webhook(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -247,6 +259,20 @@ def test_chat_is_not_sent_after_a_lookup_that_outlasts_the_deadline(monkeypatch:
     with serving(server):
         asyncio.run(main())
     assert [message.split()[-1] for message in server.service.messages] == ["third"]
+
+
+def test_wait_for_the_previous_chat_message_is_no_part_of_the_attempt(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def send_slowly(*_: object) -> str:
+        async with service:
+            await asyncio.sleep(9)
+        return "ntfy"
+
+    async def main() -> list[str]:
+        return await asyncio.gather(*(send_chat(Chat("ntfy://chat.test/slow"), NOTIFICATION) for _ in range(2)))
+
+    service = asyncio.Lock()
+    monkeypatch.setattr(chat, "run_in_own_thread", send_slowly)
+    assert run_virtually(main) == ["ntfy", "ntfy"]
 
 
 def test_chat_message_with_several_notifications() -> None:

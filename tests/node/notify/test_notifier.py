@@ -124,6 +124,19 @@ def test_failed_notification_is_repeated_by_all_nodes() -> None:
     assert next(each.detail for each in world.reports() if each.outcome == "failed") == "HTTP 503"
 
 
+def test_all_nodes_wait_as_long_as_the_receiver_asks() -> None:
+    world = World()
+    world.error = NotificationError("the receiver answered HTTP 429 (retry after 90 s)")
+
+    async def scenario() -> None:
+        world.log.vote("192.0.2.1", up=False)
+        await until(lambda: len(world.attempts) == 2, "the second attempt", limit_s=200)
+
+    run_notifiers(world, scenario)
+    (first_s, _), (second_s, _) = world.attempts
+    assert second_s - first_s == pytest.approx(91, abs=1)
+
+
 @pytest.mark.parametrize(("url", "attempts"), [("https://hooks.example.net/new", 1), ("", 0)])
 def test_changed_receiver_is_tried_at_once(url: str, attempts: int) -> None:
     """If it still fails, or if a reload has not changed it, the back-off applies."""

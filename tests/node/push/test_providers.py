@@ -22,6 +22,7 @@ from node.push.providers import http_client
 from node.push.providers.route53 import AwsSignature
 from node.push.settings import PusherSettings
 from node.state.model.command_types import Target
+from node.util.http_client import retry_after_s
 from node.zone.name import from_text
 from node.zone.rrset import type_from_text
 from tests.support.push.memory_target import AAAA, WWW, ZONE, A, addresses, replaced_or_raise, rrset
@@ -328,19 +329,15 @@ def test_total_timeout_of_request(monkeypatch: pytest.MonkeyPatch) -> None:
 )
 def test_retry_after_seconds(headers: dict[str, str], min_s: float, max_s: float) -> None:
     """At most an hour."""
-    assert min_s <= http_client.retry_after_s(headers) <= max_s
+    assert min_s <= retry_after_s(headers) <= max_s
 
 
 def test_retry_after_date_and_rate_limit_reset() -> None:
     """RFC 9110 section 10.2.3."""
     now = time.time()
-    assert 500 <= http_client.retry_after_s({"Retry-After": formatdate(now + 600, usegmt=True)}) <= 600
-    assert (
-        500
-        <= http_client.retry_after_s({"RateLimit-Remaining": "0", "RateLimit-Reset": str(int(now) + 600)})
-        <= 600
-    )
-    assert http_client.retry_after_s({"RateLimit-Remaining": "5", "RateLimit-Reset": str(int(now) + 60)}) == 0
+    assert 500 <= retry_after_s({"Retry-After": formatdate(now + 600, usegmt=True)}) <= 600
+    assert 500 <= retry_after_s({"RateLimit-Remaining": "0", "RateLimit-Reset": str(int(now) + 600)}) <= 600
+    assert retry_after_s({"RateLimit-Remaining": "5", "RateLimit-Reset": str(int(now) + 60)}) == 0
 
 
 def test_invalid_target_settings() -> None:

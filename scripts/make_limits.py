@@ -9,17 +9,13 @@ PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "limits.m
 _QUOTA = DEFAULTS["zone"]
 HEAD = f"""# Limits
 
-This page lists the maximum sizes and numbers that are built into quorumdns. \
-No setting raises them. The allowed range of each
-setting is in [Configuration](configuration.md), \
-and [Performance](../performance.md) shows how much load a node can handle.
+No setting raises these limits. [Configuration](configuration.md) has the range of each setting, \
+and [Performance](../performance.md) the load
+that a node can handle. An *RRset* is all records with the same name and type.
 
-Each zone also has a [quota](../security.md#quotas), which may refuse a file before these limits do. \
-By default, it allows {_QUOTA["records"]:,}
-records, {_QUOTA["services"]:,} services and {_QUOTA["aliases"]:,} ALIAS records. \
-Raise or lower it with `qdns quota set`.
-
-An *RRset* is all records with the same name and type, for example the two MX records of `example.com`.
+A zone's [quota](../security.md#quotas) may refuse a file first. \
+By default, it allows {_QUOTA["records"]:,} records, {_QUOTA["services"]:,} services and
+{_QUOTA["aliases"]:,} ALIAS records. Change it with `qdns quota set`.
 """
 LIMITS = {
     "Limits of zones and records": {

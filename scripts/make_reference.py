@@ -22,32 +22,21 @@ from node.zone.catalog import Catalog
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "configuration.md"
 HEAD = """# Configuration
 
-This page lists every key of the configuration file `cluster.toml`. \
-Usually, `qdns init` and `qdns join` write a separate file for each
-machine. If you write the file yourself and list all nodes in it, every machine can use the same copy.
+`qdns init` and `qdns join` write a `cluster.toml` for each machine. \
+If you write one yourself and list all nodes in it, every machine can use
+the same copy. `qdns` takes the first of `--config`, the variable `CONF`, \
+`./cluster.toml` and `/etc/quorumdns/cluster.toml`.
 
-`qdns` looks for the file in this order:
+Zones, services, push targets, `[settings]` and `[oidc]` are copied from the file \
+only at the first start of a new cluster. Later edits take effect
+with [`qdns plan` and `qdns apply`](../guides/configuration-in-git.md), not with a restart.
 
-1. the file given by `--config`
-2. the file in the environment variable `CONF`
-3. `./cluster.toml`
-4. `/etc/quorumdns/cluster.toml`
-
-Zones, services and [push targets](push.md) are copied from the file only at the first start of a new cluster. \
-After that, the cluster keeps its own
-copy, so editing them in the file and restarting does not change them. \
-Use `qdns plan` to see how the file differs from the cluster, and
-`qdns apply` to make the cluster match it, \
-as described in [Keep your DNS configuration in Git](../guides/configuration-in-git.md).
-
-`qdns config check` reports every error in the file with its line and column. \
-`qdns config schema` prints a JSON schema, which editors
-can use to complete and check the keys.
+`qdns config check` reports every error with its line and column, \
+and `qdns config schema` prints a JSON schema for editors.
 
 ## Example
 
-In this example, three nodes authenticate each other with a shared secret. \
-A file from `qdns init` uses certificates instead.
+These nodes authenticate each other with a shared secret. A file from `qdns init` uses certificates instead.
 
 ```toml
 [cluster]
@@ -105,13 +94,11 @@ token = "file:/etc/quorumdns/api-token"
 ## Values
 
 - Write a duration with its unit: `"250ms"`, `"5s"`, `"2m"`, `"1h30m"`, `"7d"` or `"1w"`.
-- Where a table asks for a *reference* to a secret, \
-write where the secret is stored instead of the secret itself: `"file:/path"` for a
-  file with mode 0600, `"env:NAME"` for an environment variable, or `"credential:NAME"` for a systemd credential.
-- Relative paths start at the folder of `cluster.toml`. In a path, `{node}` is replaced by the name of the node.
-- You can leave out every key that is not marked *required*. \
-If neither the column "default" nor the description gives a default, the
-  feature is off until you set the key.
+- A *reference* says where a secret is stored: `"file:/path"` for a file with mode 0600, \
+`"env:NAME"` for an environment variable, or
+  `"credential:NAME"` for a systemd credential.
+- Relative paths start at the folder of `cluster.toml`. In a path, `{node}` stands for the node's name.
+- Only the keys marked *required* are needed. A key without a default in its row is off until you set it.
 """
 TITLES: dict[type[Model], str] = {
     schema.ClusterTable: "[cluster]",
@@ -155,52 +142,23 @@ TITLES: dict[type[Model], str] = {
 }
 INTRODUCTIONS: dict[type[Model], str] = {
     HealthSettings: (
-        "These are the defaults for new services, including services that you create with `qdns`, the API or "
-        "the dashboard. To change the defaults of a running cluster, edit this table and run `qdns apply`."
+        "These are the defaults for all new services, however you create them. In a running cluster, an edit "
+        "takes effect with `qdns apply`."
     ),
-    FlapLimit: (
-        "An endpoint *flaps* when it keeps going down and up. The table `flap_limit` keeps such an endpoint "
-        "out of DNS until it is stable."
-    ),
-    Service: (
-        "If a service leaves out a key that is set in `[health]`, it uses the value from `[health]`. If it "
-        "leaves out `ttl`, it uses `[dns] default_ttl`."
-    ),
-    SecondaryZone: (
-        "A `[[zones]]` table that has the key `primary` describes a secondary zone, which the cluster copies "
-        "from another server."
-    ),
-    ClusterSettings: (
-        "This table and `[oidc]` are copied from the file only at the first start of a new cluster. To change "
-        "them later, use `qdns apply`, `qdns settings set`, `qdns oidc set` or the dashboard."
-    ),
-    Part: (
-        "Each entry of `parts` is a health check of its own. "
-        "It takes the keys above, and these two in addition:"
-    ),
+    FlapLimit: "The table `flap_limit` keeps an endpoint that keeps going down and up out of DNS.",
+    Service: "Keys that a service leaves out come from `[health]`, and `ttl` from `[dns] default_ttl`.",
+    SecondaryZone: "A `[[zones]]` table with the key `primary` is copied from another server.",
+    ClusterSettings: "`qdns settings set` and the dashboard change these too.",
+    Part: "Each entry of `parts` is a health check with the keys above, and these two:",
     schema.EgressTable: (
         "Users and tokens without the scope `admin` are *limited clients*. By default, their health checks "
-        "and ALIAS records can use only public addresses, so that they cannot explore your internal network "
-        "through the nodes. This table opens or closes further networks for them."
+        "and ALIAS records can use only public addresses, so that they cannot explore your internal network."
     ),
-    schema.RaftTable: (
-        "A node stores each change as an entry in a log. From time to time it writes a *snapshot*, a full "
-        "copy of its data, so that it can delete old entries."
-    ),
-    Catalog: (
-        "A *catalog* is a special zone that lists other zones, so that your secondaries add and remove those "
-        "zones automatically."
-    ),
-    ClientClass: (
-        "A *client class* is a group of networks, such as your office, whose DNS queries get their own answers."
-    ),
-    Target: (
-        "A *push target* is a DNS provider or another name server to which the cluster "
-        "[sends its records](push.md) whenever they change."
-    ),
+    Catalog: "A *catalog* lists other zones, so that your secondaries add and remove them automatically.",
+    Target: "A *push target* is a DNS provider or name server to which the cluster [sends its records](push.md).",
     Oidc: (
-        "This table sets up [single sign-on](../guides/single-sign-on.md) with an OpenID Connect provider. A "
-        "*claim* is a fact that the provider reports about a user, such as their name or groups."
+        "This table, `qdns oidc set` or the dashboard sets up [single sign-on](../guides/single-sign-on.md). "
+        "A *claim* is a fact that the provider reports about a user."
     ),
 }
 

@@ -17,7 +17,7 @@ from scripts.make_man import commands
 COMMANDS_PAGE = "reference/commands.md"
 RELATED_PAGES = {
     "apply": ("configuration-in-git", "api configuration"),
-    "backup": ("backup restore-zone restore-cluster", "backups"),
+    "backup": ("backup", "storage"),
     "bugreport": ("troubleshooting", ""),
     "catalog": ("secondaries", "secondaries"),
     "cert": ("", "certificates"),
@@ -48,7 +48,7 @@ RELATED_PAGES = {
     "query": ("split-horizon", "dns"),
     "quota": ("customers", "limits"),
     "record": ("records mail alias", "records"),
-    "restore": ("restore-zone restore-cluster", "backups"),
+    "restore": ("backup", "storage"),
     "run": ("install containers troubleshooting", "configuration"),
     "service": ("failover health-checks standby", "health service-answers"),
     "settings": ("secondaries", "configuration"),
@@ -57,7 +57,7 @@ RELATED_PAGES = {
     "token": ("api-tokens", "access"),
     "tsig": ("dynamic-updates secondaries", "dns"),
     "undo": ("undo", "audit"),
-    "upgrade": ("upgrade upgrade-kubernetes", "upgrades"),
+    "upgrade": ("upgrade", ""),
     "user": ("users", "access"),
     "version": ("upgrade", ""),
     "wait": ("patch-server move-server", "waiting"),

@@ -73,8 +73,8 @@ ADVICE = {
             "docs/guides/replace-node.md:3. Let the new machine join",
             "docs/guides/replace-node.md:Use a machine again",
             "docs/guides/replace-node.md:What can go wrong",
-            "docs/guides/restore-cluster.md:4. Let the other machines join",
-            "docs/guides/uninstall.md:What can go wrong",
+            "docs/guides/backup.md:4. Let the other machines join",
+            "docs/guides/uninstall.md:Install again",
             "node/cli/machine/installation.py:start_over_advice",
             "node/cli/machine/installation.py:require_unused",
         ],
@@ -155,7 +155,7 @@ ADVICE = {
             "cluster/test_replicas.py:test_voters_are_restored_while_the_replica_answers",
         ],
         [
-            "docs/reference/backups.md:Restore from a replica",
+            "docs/guides/backup.md:Restore from a replica",
             "node/cluster/startup.py:describe_empty_majority",
             "raft/storage/force_new_cluster.py:_recover",
         ],
@@ -163,14 +163,14 @@ ADVICE = {
     "take the data of another node": Advice(
         ["cluster/test_upgrade.py:test_careless_and_skipped_versions_lose_no_write"],
         [
-            "docs/reference/upgrades.md:Versions that disagree",
+            "docs/guides/upgrade.md:Versions that disagree",
             f"{_NODE}:repair_node",
             "node/cluster/replay_guard.py:_differs",
         ],
     ),
     "take the data of an upgraded node": Advice(
         ["cluster/test_upgrade.py:test_steps_for_a_patch_release_that_corrects_a_rule"],
-        ["docs/reference/upgrades.md:If the versions disagree"],
+        ["docs/guides/upgrade.md:If the versions disagree"],
     ),
     "start from the copy on another volume": Advice(
         ["failures/clusters/files.py:volume_changed"],
@@ -183,9 +183,7 @@ ADVICE = {
     "restore one zone": Advice(
         ["dnssec/test_signed_cluster.py:test_a_deleted_zone_comes_back_from_a_backup"],
         [
-            "docs/guides/restore-zone.md:1. Choose the backup",
-            "docs/guides/restore-zone.md:2. Restore the zone",
-            "docs/guides/restore-zone.md:What can go wrong",
+            "docs/guides/backup.md:Restore one zone",
             "node/api/v1/zone_restore.py:put_backup",
         ],
     ),
@@ -201,9 +199,9 @@ ADVICE = {
         [
             *_DAMAGE,
             "raft/storage/force_new_cluster.py:_GAP_ADVICE",
-            "docs/guides/restore-cluster.md:2. Stop all nodes and set their data aside",
-            "docs/guides/restore-cluster.md:3. Start one node from the backup",
-            "docs/guides/test-restore.md:2. Restore the backup",
+            "docs/guides/backup.md:2. Stop all nodes and set their data aside",
+            "docs/guides/backup.md:3. Start one node from the backup",
+            "docs/guides/backup.md:Test a restore",
             "docs/guides/upgrade.md:Going back",
             "node/cli/commands/backup.py:backup",
             "node/cli/commands/run.py:restore",
@@ -220,7 +218,7 @@ NO_ADVICE = {
     "deploy/debian/postinst": "-name __pycache__ -type d -prune -exec rm -rf",
     "deploy/debian/postrm": "purge ] && [ -d /var/lib/quorumdns",
     "deploy/debian/prerm": "-name __pycache__ -type d -prune -exec rm -rf",
-    "docs/guides/upgrade-kubernetes.md:What can go wrong": "delete pod ns-2`, which keeps its volume",
+    "docs/guides/upgrade.md:On Kubernetes": "delete pod ns-2`, which keeps its volume",
     "docs/reference/service-answers.md:Settings without effect": "when you remove a node",
     "docs/reference/nodes.md:Two clusters with one name": "or `qdns restore`. The two clusters",
     "docs/reference/secondaries.md:Migration": "To move away",

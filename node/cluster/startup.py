@@ -101,7 +101,7 @@ def describe_empty_majority(status: RaftStatus) -> str:
         recovery = (
             f"run qdns backup create FILE --data DIR on the replica {holders[0]}, remove the replicas from the "
             "[[nodes]] of the voters, and restore that backup, "
-            'as described under "Restore from a replica" in docs/reference/backups.md'
+            'as described under "Restore from a replica" in docs/guides/backup.md'
         )
         if candidates:
             recovery = f"start {', '.join(candidates)}; only if no voter has data, {recovery}"

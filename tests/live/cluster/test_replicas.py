@@ -283,7 +283,7 @@ def test_replica_refuses_to_restore(cluster: LocalCluster) -> None:
 
 @pytest.mark.safety
 def test_voters_are_restored_while_the_replica_answers(cluster: LocalCluster) -> None:
-    """The steps of "Restore from a replica" in docs/reference/backups.md, if one file lists all nodes."""
+    """The steps of "Restore from a replica" in docs/guides/backup.md, if one file lists all nodes."""
     voters = (VOTER, "ns3")
     for name in (*voters, REPLICA):
         cluster.configure(name, *voters, REPLICA, replicas=(REPLICA,))

@@ -310,8 +310,8 @@ def cluster_under_load(folder: Path, code: Path) -> Iterator[UpgradableCluster]:
 
 
 def read_section(title: str) -> str:
-    """Return a section of the reference page on upgrades."""
-    page = (ROOT / "docs/reference/upgrades.md").read_text()
+    """Return a section of the guide to upgrades."""
+    page = (ROOT / "docs/guides/upgrade.md").read_text()
     return page.split(f"\n## {title}\n")[1].split("\n## ")[0]
 
 
@@ -435,7 +435,7 @@ def have_same_state(nodes: Nodes, *numbers: int) -> bool:
 
 
 def restore_backup(cluster: UpgradableCluster, code: Path, file: str) -> None:
-    """Replace the data of all nodes, as docs/guides/restore-cluster.md says."""
+    """Replace the data of all nodes, as docs/guides/backup.md says."""
     nodes = cluster.nodes
     nodes.stop()
     for number in nodes.numbers:

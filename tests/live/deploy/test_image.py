@@ -38,7 +38,7 @@ from tests.support.repository import ROOT
 from tests.support.wait import wait_until
 
 INSTALL_GUIDE = ROOT / "docs/guides/install-kubernetes.md"
-UPGRADE_GUIDE = ROOT / "docs/guides/upgrade-kubernetes.md"
+UPGRADE_GUIDE = ROOT / "docs/guides/upgrade.md"
 DOCKER_COMPOSE = ROOT / ".ci/compose/bin/docker-compose"
 pytestmark = [
     pytest.mark.live,

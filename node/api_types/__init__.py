@@ -3,5 +3,5 @@
 A command imports these modules at its start, so they import little: neither the State nor dnspython.
 The functions that fill the structs from the State are in ``builders``.
 
-During an upgrade, ``qdns`` may ask an older node. So a field that is added after a release needs a default.
+During an upgrade, ``qdns`` may ask a node of the previous release. So a new field needs a default until the next one.
 """

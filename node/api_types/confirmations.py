@@ -26,4 +26,4 @@ class Confirmation(Struct):
     ]
     unchecked: Annotated[
         str, doc("a warning about name servers that were not checked; empty if there are none")
-    ] = ""
+    ]

@@ -94,6 +94,4 @@ class AuditEntryRow(Struct):
     events: Annotated[list[AuditEvent], doc("the first 20 events")]
     changes: list[PlanChange]
     can_undo: bool
-    before_restore: Annotated[bool, doc("it came from a backup, so a later change may have the same index")] = (
-        False
-    )
+    before_restore: Annotated[bool, doc("it came from a backup, so a later change may have the same index")]

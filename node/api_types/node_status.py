@@ -63,7 +63,7 @@ class Consistency(Struct):
     skipped_index: Annotated[int | None, doc("a log entry that it could not apply in the last hour")]
     is_other_program: Annotated[
         bool, doc("true if the node is not repaired because a different version may be the cause")
-    ] = False
+    ]
 
 
 class ReplicaReport(Struct):

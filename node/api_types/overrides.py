@@ -21,7 +21,7 @@ class ChangedEndpoint(Struct):
     published: bool
     ttl: int | None
     override: OverrideRow | None
-    name: Annotated[str, doc("the name of the endpoint; empty if it has none")] = ""
+    name: Annotated[str, doc("the name of the endpoint; empty if it has none")]
 
     @property
     def label(self) -> str:
@@ -33,7 +33,7 @@ class OverridesChanged(Written):
     """Result of draining, forcing or releasing endpoints."""
 
     endpoints: list[ChangedEndpoint]
-    cached_s: Annotated[int, doc("seconds until resolvers have forgotten the former answers")] = 0
+    cached_s: Annotated[int, doc("seconds until resolvers have forgotten the former answers")]
 
 
 class MaintenanceChanged(Written):

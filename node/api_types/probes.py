@@ -16,8 +16,8 @@ class ProbeOutcome(Struct):
     result: Annotated[Literal["up", "down", "untested"], doc("untested: the node could not check")]
     latency_ms: int
     evidence: str
-    host: Annotated[str, doc("the host name that resolved to this address; empty if there is none")] = ""
-    name: Annotated[str, doc("the name of the endpoint; empty if it has none")] = ""
+    host: Annotated[str, doc("the host name that resolved to this address; empty if there is none")]
+    name: Annotated[str, doc("the name of the endpoint; empty if it has none")]
 
     @property
     def label(self) -> str:

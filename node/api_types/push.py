@@ -91,4 +91,4 @@ class PushDiff(msgspec.Struct):
     target: str
     changes: list[PushChange]
     note: Annotated[str, Meta(description="which records are not compared; may be empty")]
-    other_addresses: Annotated[list[OtherAddresses], Meta(description="a push leaves them there")] = []
+    other_addresses: Annotated[list[OtherAddresses], Meta(description="a push leaves them there")]

@@ -68,6 +68,4 @@ class SearchResult(Struct):
 
     items: list[SearchMatch]
     more: Annotated[bool, doc("whether there are more: add a word or raise the limit")]
-    withdrawn: Annotated[ServerUse | None, doc("set only if the search is for a server that is out of DNS")] = (
-        None
-    )
+    withdrawn: Annotated[ServerUse | None, doc("set only if the search is for a server that is out of DNS")]

@@ -19,7 +19,7 @@ class VoteRow(Struct):
     latency_ms: Annotated[int, doc("latency of the probe that changed the vote, not of the latest probe")]
     evidence: str
     at: Timestamp
-    warning: Annotated[str, doc("that the certificate expires within `warn_expiry`; empty if it does not")] = ""
+    warning: Annotated[str, doc("that the certificate expires within `warn_expiry`; empty if it does not")]
 
 
 class WithdrawnVoteRow(Struct):
@@ -116,18 +116,16 @@ class EndpointRow(Struct):
     hold: HoldRow | None
     host: Annotated[
         str, doc("the host name that this address and its settings come from; empty if there is none")
-    ] = ""
+    ]
     presence: Annotated[
         Presence,
         doc(
             "whether the service or `host` still has the address; "
             "a `replaced` one stays until a new one is up, a `gone` one only keeps its override"
         ),
-    ] = "current"
-    inherits_override: Annotated[bool, doc("whether `override` is that of `host`")] = False
-    voted_on: Annotated[
-        bool, doc("false without a check, and for a host name whose addresses get the votes")
-    ] = True
+    ]
+    inherits_override: Annotated[bool, doc("whether `override` is that of `host`")]
+    voted_on: Annotated[bool, doc("false without a check, and for a host name whose addresses get the votes")]
     why_not_published: Annotated[str, doc("for people; empty if it is in DNS")] = ""
 
     @property
@@ -250,15 +248,13 @@ class ServiceRow(ServiceSummary, kw_only=True):
     definition: Annotated[dict[str, Any], reference("ServiceSpec")]
     check_text: Annotated[str, doc("the health check in one line")]
     index: Index
-    check_host: Annotated[str, doc("the host name that the check asks for; empty if it sends none")] = ""
+    check_host: Annotated[str, doc("the host name that the check asks for; empty if it sends none")]
 
 
 class ServiceWritten(Written):
     """Result of creating or replacing a service."""
 
-    longer_ttl_s: Annotated[
-        int, doc("seconds for which resolvers may keep its name with a former, longer TTL")
-    ] = 0
+    longer_ttl_s: Annotated[int, doc("seconds for which resolvers may keep its name with a former, longer TTL")]
 
 
 class FlapLimitKeys(Struct):

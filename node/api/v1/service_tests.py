@@ -130,8 +130,10 @@ def _outcomes(node: str, trial: Trial, results: Mapping[str, ProbeResult]) -> No
     probes = []
     for address, result in results.items():
         evidence = "; ".join(filter(None, (result.evidence, result.warning)))
-        probe = ProbeOutcome(address, "up" if result.up else "down", result.latency_ms, evidence, result.host)
-        probe.name = endpoint_name(trial.service, address)
+        name = endpoint_name(trial.service, address)
+        probe = ProbeOutcome(
+            address, "up" if result.up else "down", result.latency_ms, evidence, result.host, name
+        )
         if not result.tried:
             probe.result = "untested"
         probes.append(probe)

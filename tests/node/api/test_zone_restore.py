@@ -83,9 +83,9 @@ def _outside(monkeypatch: pytest.MonkeyPatch) -> set[bytes]:
 
     async def probe(*_: object) -> list[NodeOutcomes]:
         alive = ("192.0.2.10", "192.0.2.12", "2001:db8::12")
-        probes = [ProbeOutcome(address, "up", 1, "", "") for address in alive]
+        probes = [ProbeOutcome(address, "up", 1, "", "", "") for address in alive]
         return [
-            NodeOutcomes(name, [*probes, ProbeOutcome("192.0.2.11", "down", 1, "", "")])
+            NodeOutcomes(name, [*probes, ProbeOutcome("192.0.2.11", "down", 1, "", "", "")])
             for name, _site in SITES
         ]
 

@@ -177,9 +177,16 @@ def test_nagios_unknown(qdns: Qdns, free_url: str) -> None:
 
 def test_12_differences(qdns: Qdns, serve: Serve) -> None:
     row = complete(PushChange, name="a.example.org.", type="A", after={"ttl": 5, "records": ["192.0.2.1"]})
-    node = serve({"GET /v1/push/knot/diff": {"target": "knot", "changes": [row], "note": ""}})
+    node = serve(
+        {"GET /v1/push/knot/diff": {"target": "knot", "changes": [row], "note": "", "other_addresses": []}}
+    )
     assert qdns("push", "diff", "knot").code == 12
-    node.answers["GET /v1/push/knot/diff"] = {"target": "knot", "changes": [], "note": "NS are not pushed"}
+    node.answers["GET /v1/push/knot/diff"] = {
+        "target": "knot",
+        "changes": [],
+        "note": "NS are not pushed",
+        "other_addresses": [],
+    }
     assert qdns("push", "diff", "knot", "--json").code == 0
     assert qdns("push", "diff", "knot").out == "note: NS are not pushed\nknot has no differences\n"
 

@@ -22,7 +22,10 @@ def show(
 ) -> list[str]:
     """Return the table for endpoints that are down. ``reasons`` has the reason of each node's vote."""
     votes = [complete(VoteRow, node=node, up=False, evidence=reason) for node, reason in reasons.items()]
-    endpoints = [complete(EndpointRow, address=address, verdict="down", votes=votes) for address in addresses]
+    endpoints = [
+        complete(EndpointRow, address=address, verdict="down", votes=votes, voted_on=True)
+        for address in addresses
+    ]
     service = scene("degraded")["GET /v1/services/www.example.com"] | {"endpoints": endpoints}
     nodes = [NodeStatus(name, state="ready", site="fra") for name in reasons]
     lines: list[str] = []

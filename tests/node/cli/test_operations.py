@@ -21,11 +21,12 @@ def endpoint(address: str, *, published: bool = False, until: str | None = None,
         "published": published,
         "ttl": 5,
         "override": override,
+        "name": "",
     }
 
 
 def response(*endpoints: Any, **more: Any) -> Any:
-    return {"index": 48230, "serial": None, "changed": True, "endpoints": list(endpoints)} | more
+    return {"index": 48230, "serial": None, "changed": True, "endpoints": list(endpoints), "cached_s": 0} | more
 
 
 def test_drain(qdns: Qdns, serve: Serve) -> None:
@@ -186,5 +187,5 @@ def test_active_standby_publishes_only_the_first_address(run_commands: RunComman
 
 def test_push_diff_says_what_is_left_out(qdns: Qdns, serve: Serve) -> None:
     note = "the NS records of the apex are not pushed"
-    serve({"GET /v1/push/far/diff": {"target": "far", "changes": [], "note": note}})
+    serve({"GET /v1/push/far/diff": {"target": "far", "changes": [], "note": note, "other_addresses": []}})
     assert qdns("push", "diff", "far").out == f"note: {note}\nfar has no differences\n"

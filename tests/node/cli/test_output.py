@@ -7,10 +7,11 @@ from pathlib import Path
 import pytest
 
 from node.api_types.node_status import NodeStatus
+from node.api_types.probes import ProbeOutcome
 from node.cli.main import COMMANDS, Group, cli
 from node.cli.status_view import running_text
 from node.cli.terminal import Terminal, columns_of
-from tests.node.cli.fake import DATA, FakeNode, Serve, scene
+from tests.node.cli.fake import DATA, FakeNode, Serve, complete, scene
 from tests.support.cli.results import Qdns, require_golden
 
 CASES = {
@@ -114,7 +115,7 @@ CASES = {
 @pytest.mark.parametrize("name", CASES)
 def test_output_equals_golden_file(name: str, qdns: Qdns, serve: Serve) -> None:
     scene_name, words = CASES[name]
-    probes = [{"address": "192.0.2.30", "result": "down", "latency_ms": 1, "evidence": "HTTP 404"}]
+    probes = [complete(ProbeOutcome, address="192.0.2.30", result="down", latency_ms=1, evidence="HTTP 404")]
     test = {
         "service": "new.example.com",
         "nodes": [{"name": name, "probes": probes} for name in ("ns1", "ns2")],

@@ -12,17 +12,18 @@ import pytest
 
 from node.api.http.json_encoding import encode
 from node.api_types.builders.services import full_row
+from node.api_types.probes import ProbeOutcome
 from node.cli.commands.service_edit import TEXT_BYTES_MAX
 from node.health.service import Service
 from node.state.state import EndpointState, ServiceState
 from node.util.validation import DocumentErrors, read
-from tests.node.cli.fake import FakeNode, Serve, problem, scene
+from tests.node.cli.fake import FakeNode, Serve, complete, problem, scene
 from tests.node.config.helpers import accepted
 from tests.support.cli.results import Qdns, Result
 from tests.support.documents import ROOT, blocks
 
 PATH = "/v1/services/www.example.com"
-OK = {"index": 48300, "serial": 2026112208, "changed": True}
+OK = {"index": 48300, "serial": 2026112208, "changed": True, "longer_ttl_s": 0}
 WORDS = ("service", "edit", "www.example.com")
 
 
@@ -302,7 +303,7 @@ def test_api_accepts_definition() -> None:
 
 
 def serve_failing_check(serve: Serve, editor: Editor) -> FakeNode:
-    probes = [{"address": "192.0.2.10", "result": "down", "latency_ms": 1, "evidence": "HTTP 404"}]
+    probes = [complete(ProbeOutcome, address="192.0.2.10", result="down", latency_ms=1, evidence="HTTP 404")]
     test = {"service": "www.example.com", "nodes": [{"name": "ns1", "probes": probes}]}
     editor.steps("text = text.replace('{}:', '{}:1')")
     return serve_service(serve, **{f"POST {PATH}/test": test})

@@ -4,14 +4,14 @@ from typing import Any
 
 import pytest
 
-from node.api_types.probes import ServiceTestRow
+from node.api_types.probes import ProbeOutcome, ServiceTestRow
 from node.cli import first_results
 from node.cli.decoding import decode
-from tests.node.cli.fake import Serve
+from tests.node.cli.fake import Serve, complete
 from tests.support.cli.results import Qdns, RunCommands
 
-UP = {"address": "192.0.2.1", "result": "up", "latency_ms": 7, "evidence": "HTTP 200"}
-DOWN = {"address": "192.0.2.1", "result": "down", "latency_ms": 0, "evidence": "HTTP 503"}
+UP = complete(ProbeOutcome, address="192.0.2.1", result="up", latency_ms=7, evidence="HTTP 200")
+DOWN = complete(ProbeOutcome, address="192.0.2.1", result="down", latency_ms=0, evidence="HTTP 503")
 
 
 @pytest.mark.parametrize(

@@ -202,7 +202,7 @@ SENT: list[tuple[tuple[str, ...], str, str, Any]] = [
 
 @pytest.mark.parametrize(("words", "method", "path", "body"), SENT, ids=lambda case: str(case)[:50])
 def test_requests(words: tuple[str, ...], method: str, path: str, body: Any, qdns: Qdns, serve: Serve) -> None:
-    ok = {"index": 1, "delegation": None, "serial": 1, "changed": True}
+    ok = {"index": 1, "delegation": None, "serial": 1, "changed": True, "longer_ttl_s": 0}
     node = serve(scene("degraded") | {f"{method} {path}": ok})
     assert qdns(*words).code == 0
     (sent,) = (each for each in node.writes if not each.target.endswith(("/test", "?dry_run=true")))

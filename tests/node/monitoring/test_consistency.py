@@ -49,7 +49,7 @@ def test_versions_that_disagree(cluster: FakeCluster) -> None:
 
 
 def test_versions_that_disagree_without_a_majority() -> None:
-    report = Consistency({}, [["ns1"], ["ns2"]], False, 0, "", None, None)
+    report = Consistency({}, [["ns1"], ["ns2"]], False, 0, "", None, None, False)
     nodes = [NodeStatus("ns1", version="1.0.0", consistency=report), NodeStatus("ns2", version="1.1.0")]
     (problem,) = find_consistency_problems(nodes)
     assert "the versions disagree: ns1 (1.0.0) and ns2 (1.1.0)" in problem.text

@@ -11,17 +11,7 @@ from ipaddress import AddressValueError, IPv6Address
 from typing import NamedTuple
 
 from node.zone.name import NAME_BYTES_MAX, ROOT, Name, is_within, iter_labels
-
-A = 1
-NS = 2
-CNAME = 5
-PTR = 12
-MX = 15
-TXT = 16
-AAAA = 28
-SRV = 33
-DNAME = 39
-CAA = 257
+from node.zone.rrset import AAAA, CAA, CNAME, DNAME, MX, NS, PTR, SRV, TXT, A
 
 _LINE = re.compile(
     r"(?P<owner>@|[A-Za-z0-9_*-][A-Za-z0-9_*.-]*)?[ \t]++(?:(?P<ttl>[0-9]{1,9})[ \t]++)?(?:[Ii][Nn][ \t]++)?"

@@ -1,7 +1,6 @@
 """Certificates, refusals and clocks in the status: who is meant, what is wrong, what to do."""
 
 from dataclasses import replace
-from typing import Any
 
 import msgspec
 import pytest
@@ -53,10 +52,12 @@ def test_unusable_certificate() -> None:
     assert text == "ns2 still uses its old certificate: The node cannot use the key /k: denied."
 
 
-@pytest.mark.parametrize(("state", "codes"), [("unreachable", []), ("ready", ["node_refused"])])
-def test_frozen_node_has_refused_nothing(state: Any, codes: list[str]) -> None:
+@pytest.mark.parametrize(("index", "codes"), [(None, []), (7, ["node_refused"])], ids=["frozen", "running"])
+def test_frozen_node_has_refused_nothing(index: int | None, codes: list[str]) -> None:
     observer = NodeStatus("ns1", refusals={"ns3": Refusal("timeout", "").reason})
-    assert [code for code, *_ in told(observer, NodeStatus("ns3", state=state))] == codes
+    assert [
+        code for code, *_ in told(observer, NodeStatus("ns3", state="unreachable", applied_index=index))
+    ] == codes
 
 
 def test_refused_node() -> None:

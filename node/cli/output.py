@@ -19,6 +19,7 @@ import click
 
 from node.cli.terminal import Terminal, columns_of, detect, printable
 from node.cli.times import ago
+from node.util.text import escape_controls, escape_json_controls
 
 FORMATS = ("table", "wide", "json", "jsonl", "csv", "name")
 GAP = 2
@@ -180,10 +181,6 @@ def _cut(text: str, width: int, terminal: Terminal) -> str:
     return text + terminal.symbols("…")
 
 
-_UNSAFE_IN_JSON = re.compile(r"[\x7f-\x9f\ud800-\udfff]")
-"""Control characters that ``json`` does not escape, and surrogates, which stand for bytes that are not UTF-8."""
-
-
 def write_line(text: str) -> None:
     """Write a line to standard output; exit if its reader has gone."""
     try:
@@ -253,7 +250,7 @@ class Printer:
             return
         indent = None if self.format == "jsonl" else 2
         text = json.dumps(value, indent=indent, ensure_ascii=False, default=_struct_as_sent)
-        self.write(_UNSAFE_IN_JSON.sub(lambda match: f"\\u{ord(match[0]):04x}", text))
+        self.write(escape_json_controls(text))
 
     def item(self, value: object) -> None:
         """Write one item of an endless list for programs: a row of CSV, or else a line of JSON."""
@@ -347,7 +344,7 @@ def _csv_line(values: Iterable[object]) -> str:
 
     line = io.StringIO()
     csv.writer(line).writerow("" if value is None else _FORMULA_START.sub("'", str(value)) for value in values)
-    return line.getvalue().removesuffix("\r\n")
+    return escape_controls(line.getvalue().removesuffix("\r\n"))
 
 
 Json = dict[str, Any]

@@ -11,6 +11,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from node.util.text import escape_json_controls
+
 Path = tuple[str | int, ...]
 
 _BARE_KEY = re.compile(r"[A-Za-z0-9_-]+")
@@ -20,8 +22,6 @@ _SCALAR = re.compile(r"[^\s,\]}#]+(?: \d[^\s,\]}#]*)?")
 _BLANK = re.compile(r"(?:[ \t\n\r,]|#[^\n]*)*")
 _SPACES = re.compile(r"[ \t\n\r]*")
 _ESCAPES = {"b": "\b", "t": "\t", "n": "\n", "f": "\f", "r": "\r", "e": "\x1b", '"': '"', "\\": "\\", "/": "/"}
-_RAW_CONTROL = re.compile(r"[\x7f-\x9f]")
-"""The control characters that JSON does not escape."""
 _NEEDS_ESCAPES = re.compile(r"'''|[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 _STRING_ENDS = {
     '"""': re.compile(r'(?:[^"\\]|\\.|"(?!""))*"{3,5}', re.DOTALL),
@@ -202,8 +202,7 @@ def toml_value(value: Any) -> str:
     if isinstance(value, dict):
         pairs = ", ".join(f"{toml_key(key)} = {toml_value(inner)}" for key, inner in value.items())
         return f"{{ {pairs} }}" if pairs else "{}"
-    text = json.dumps(value, ensure_ascii=False)
-    return _RAW_CONTROL.sub(lambda match: f"\\u{ord(match[0]):04x}", text)
+    return escape_json_controls(json.dumps(value, ensure_ascii=False))
 
 
 def _block_value(value: Any) -> str:

@@ -19,9 +19,12 @@ def read_rows(text: str) -> list[list[str]]:
 @pytest.mark.parametrize(
     ("value", "cell"),
     [
-        *((text, f"'{text}") for text in ("=1+1", "+1", "-1+1", "-A1", "@SUM(A1)", "\t=1", "\r=1", "-1\n=1")),
+        *((text, f"'{text}") for text in ("=1+1", "+1", "-1+1", "-A1", "@SUM(A1)", "\t=1", "-1\n=1")),
         *((text, f"'{text}") for text in (" =1", "\n=1", "\u00a0@A1")),
-        *((text, text) for text in (" a", "a=1", "a\r=1", "a\n=1", "a\n", "-", "-5")),
+        *((text, text) for text in (" a", "a=1", "a\r\n=1", "a\n=1", "a\n", "-", "-5")),
+        ("\r=1", r"'\x0d=1"),
+        ("a\r=1", r"a\x0d=1"),
+        ("\x1b[2J \x9b", r"\x1b[2J \x9b"),
         (-5, "-5"),
         (-0.00001, "-1e-05"),
     ],

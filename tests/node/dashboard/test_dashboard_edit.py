@@ -197,3 +197,10 @@ def test_secondary_zone(api: Api) -> None:
     assert "Primaries 127.0.0.1:53" in text(api.get("/zones/example.net/settings").text)
     assert send(api, path, zone="example.net", action="refresh", index="").status_code == 303
     assert "never transferred" in send(api, path, zone="example.net", action="promote", index="").text
+
+
+def test_export_of_the_audit_log_has_no_control_characters(api: Api) -> None:
+    for comment in ("plain", "a \x9b2J"):
+        body = {"rdatas": ["192.0.2.1"], "comment": comment}
+        api.put("/v1/zones/example.org/rrsets/odd.example.org/A", json=body).raise_for_status()
+    assert r"a \u009b2J" in api.get("/audit/export").text

@@ -182,8 +182,8 @@ class SignatureCheck:
     # --- denial of existence ----------------------------------------------------------------------
 
     def _types_at(self, name: Name, types: Mapping[int, RRset]) -> set[int]:
-        """Return the types that a name's NSEC or NSEC3 must list."""
-        return {*types} & {NS, DS, RRSIG, NSEC} if name in self._cuts else {*types}
+        """Return the types that a name's NSEC or NSEC3 must list. NSEC3 is never among them (RFC 5155 section 7.1)."""
+        return {*types} & {NS, DS, RRSIG, NSEC} if name in self._cuts else {*types} - {NSEC3}
 
     def _chain(self, signed: Names, pause: Callable[[], None]) -> Iterator[Finding]:
         """Check that each name's NSEC leads to the next name and lists its types (RFC 4034 section 4)."""

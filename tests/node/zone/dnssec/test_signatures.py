@@ -7,10 +7,16 @@ import dns.zone
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ec import SECP256R1, generate_private_key
 
+from node.state.model.command import ChangeZone
+from node.state.model.command_types import PutRRset, SignZone
 from node.zone.check import check_zone
+from node.zone.dnssec.signer import hashed_owner
 from node.zone.files.zone_file import parse
 from node.zone.name import from_text
-from node.zone.rrset import DNSKEY, NSEC, RRSIG, A, RRset, make_rrset
+from node.zone.rrset import DNSKEY, NSEC, NSEC3, RRSIG, A, RRset, make_rrset
+from tests.support.state.commands import accept
+from tests.support.state.machine import ZONE
+from tests.support.state.signing import KEY, TIME_S, SigningCluster
 from tests.support.zone.valid_zone import GOOD, ORIGIN
 
 NOW_S = 1_800_000_000
@@ -102,3 +108,16 @@ def test_keys_with_the_same_tag_are_bounded(signed: list[RRset], monkeypatch: py
     assert 8 * 4 * len(signed) > len(tried) > 0
     at_mail = [each for each in tried if each[0][-1] < 30 and each[0][:-1] == forged[0][-64:-1]]
     assert 32 >= len(at_mail) > 0
+
+
+def test_name_may_have_records_beside_an_nsec3() -> None:
+    """RFC 5155 section 7.2.8 expects such names."""
+    cluster = SigningCluster()
+    owner = hashed_owner(ZONE, ZONE, 0, b"")
+    assert owner is not None
+    accept(cluster, ChangeZone(ZONE, (PutRRset(make_rrset(owner, A, 300, [bytes(4)])),)))
+    accept(cluster, SignZone(ZONE, KEY, TIME_S, nsec3=True))
+    zone = cluster.state.zones[ZONE]
+    assert zone.get(owner, NSEC3) is not None
+    findings = check_zone(zone.iter_rrsets(), ZONE, now_s=TIME_S)
+    assert [str(finding) for finding in findings if finding.type == NSEC3] == []

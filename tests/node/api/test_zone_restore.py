@@ -633,3 +633,15 @@ def test_deletion_is_advised_only_if_the_backup_has_the_present_key(api: Api) ->
     do(api, UnsignZone(ZONE, now_s=NOW_MS // 1000, force=True))
     sign(api.cluster)
     assert "lacks its present DNSSEC key" in restore(api, signed, 409)["hint"]
+
+
+def test_deletion_is_not_advised_for_a_zone_that_was_signed_elsewhere_since(api: Api) -> None:
+    unsigned = back_up(api)
+    lines = (
+        "@ DNSKEY 257 3 13 " + "A" * 86 + "==",
+        "@ RRSIG SOA 13 2 60 20300101000000 20200101000000 1 example.org. AAAA",
+    )
+    delete(api)
+    do(api, PutZone(ZONE, SETTINGS, tuple(record(line).rrset for line in lines)))
+    assert "keep the zone" in restore(api, unsigned, 409)["hint"]
+    assert "delete the zone" in restore(api, back_up(api), 409)["hint"]

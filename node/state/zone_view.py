@@ -25,7 +25,7 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
     """Return the view for another State, reading only the events that are new."""
     if view.source is state:
         return view
-    starts = {to_text(zone): _history_start(state, zone) for zone in view.readable}
+    starts = _history_starts(state, view.readable)
     # A view only moves forward. It is built again for an earlier State, after a restore, and if a zone is new.
     if state.index < view.index or state.restored != view.source.restored or starts != view.history_starts:
         view = ZoneView(readable=view.readable, history_starts=starts)
@@ -86,6 +86,10 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
     )
 
 
+def _history_starts(state: State, zones: frozenset[Name]) -> dict[str, tuple[int, int]]:
+    return {to_text(zone): _history_start(state, zone) for zone in zones}
+
+
 def _history_start(state: State, zone: Name) -> tuple[int, int]:
     lifetime = zone_lifetime(state, zone)
     return lifetime.created_index, lifetime.first_event
@@ -142,6 +146,13 @@ def find_readable_entry(state: State, index: int) -> AuditEntry | None:
     if entry is None or not isinstance(state, ZoneView):
         return entry
     return entry if _shows_entry(state, entry) else None
+
+
+def find_entry_of_zones(state: State, index: int, readable: frozenset[Name] | None) -> AuditEntry | None:
+    """Like ``find_readable_entry`` in the view of these zones, which takes long to build. None stands for all zones."""
+    if readable is not None:
+        state = ZoneView(source=state, history_starts=_history_starts(state, readable))
+    return find_readable_entry(state, index)
 
 
 def _shows_entry(view: ZoneView, entry: AuditEntry) -> bool:

@@ -84,3 +84,7 @@ waits_for_public_ds = _since(5)
 """Whether a change of keys waits for the DS that the Internet sees, although the parent zone is ours."""
 raises_serials_after_restore = _since(5)
 """Whether a zone that the backup lacked starts above the restore's step. It started at 1."""
+checks_whole_batches = _since(5)
+"""Whether the quota for signing, the share of names for classes and a signed parent's delegations hold in any batch."""
+expires_leftover_denials = _since(5)
+"""Whether an expiring directory takes a name along that has only a former signer's NSEC or NSEC3 record."""

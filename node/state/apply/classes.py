@@ -35,6 +35,7 @@ from node.state.model.command_types import AddRdatas, DeleteRRset, RemoveRdatas
 from node.state.shares import fits_share
 from node.state.state import Refused, Result, ServiceState, State
 from node.state.zone_queries import is_automatic
+from node.util import format_rules
 from node.util.addresses import read_plain
 from node.util.shell import quote_word
 from node.util.text import pluralize
@@ -474,16 +475,27 @@ def refuse_too_many(draft: Draft) -> Refused | None:
         return None
     before = Counter(row.zone for row in iter_class_rrsets(draft.base))
     after = Counter(row.zone for row in iter_class_rrsets(draft.state))
-    for zone in sorted(after - before):
-        if len(new) > len(old) and not fits_share(len(new), after[zone], NAMES_MAX):
+    with_more_rrsets = after - before
+    if format_rules.checks_whole_batches(draft.state.format):
+        # A batch may delete names of one zone, and add as many to another.
+        with_more_names = _count_names(draft.state) - _count_names(draft.base)
+    else:
+        with_more_names = with_more_rrsets if len(new) > len(old) else Counter()
+    for zone in sorted(with_more_rrsets | with_more_names):
+        if zone in with_more_names and not fits_share(len(new), after[zone], NAMES_MAX):
             return draft.refused(
                 "invalid", f"at most {NAMES_MAX} names can have records for classes", "qdns class list"
             )
-        if not fits_share(total, after[zone], RRSETS_MAX):
+        if zone in with_more_rrsets and not fits_share(total, after[zone], RRSETS_MAX):
             return draft.refused(
                 "invalid", f"all classes together can have at most {RRSETS_MAX} RRsets", "qdns class list"
             )
     return None
+
+
+def _count_names(state: State) -> Counter[Name]:
+    """Return how many names with records for classes each zone has."""
+    return Counter(zone for zone, _ in {(row.zone, row.rrset.name) for row in iter_class_rrsets(state)})
 
 
 def refuse_unserved(draft: Draft, names: Iterable[Name]) -> Refused | None:

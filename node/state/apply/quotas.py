@@ -277,7 +277,7 @@ def _surely_fits(state: State, name: Name) -> bool:
 
 
 def _refuse_large_signing(draft: Draft) -> Refused | None:
-    """Refuse to sign a zone whose quota is too small for the signatures that later entries will add."""
+    """Apply ``refuse_signatures`` to the zones that the entry signs, as they were before it."""
     before = draft.base
     after = draft.state
     command = draft.entry.command
@@ -285,10 +285,20 @@ def _refuse_large_signing(draft: Draft) -> Refused | None:
     for name in sorted({step.zone for step in steps if isinstance(step, SignZone)}):
         state = before if name in before.zones else after
         zone = state.zones.get(name)
-        if zone is not None and name not in before.signing and not zone.is_signed:
-            usage = zone_usage(state, name)
-            signed = {"bytes": usage["bytes"] + SIGNED_RRSET_BYTES * zone.rrset_count}
-            excess = find_excess(after, name, usage, signed)
-            if excess is not None:
-                return draft.refused("forbidden", excess.detail, excess.hint)
+        if (
+            zone is not None
+            and name not in before.signing
+            and (refusal := refuse_signatures(draft, state, zone))
+        ):
+            return refusal
     return None
+
+
+def refuse_signatures(draft: Draft, state: State, zone: Zone) -> Refused | None:
+    """Refuse to sign a zone of ``state`` whose quota is too small for the signatures that later entries will add."""
+    if zone.is_signed:
+        return None
+    usage = zone_usage(state, zone.name)
+    signed = {"bytes": usage["bytes"] + SIGNED_RRSET_BYTES * zone.rrset_count}
+    excess = find_excess(draft.state, zone.name, usage, signed)
+    return None if excess is None else draft.refused("forbidden", excess.detail, excess.hint)

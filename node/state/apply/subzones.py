@@ -85,10 +85,17 @@ def refuse_undelegated(draft: Draft) -> Refused | None:
         before = draft.base.zones.get(name)
         zone = draft.state.zones.get(name)
         signing = draft.state.signing.get(name)
-        if before is None or zone is None or signing is None or signing.step == "unsign":
+        if zone is None or signing is None or signing.step == "unsign":
             continue
         # Only the delegations that this entry removed count: an older gap must not block other changes.
-        missing = set(undelegated_zones(draft.state, zone)).difference(undelegated_zones(draft.base, before))
+        is_newly_signed = name not in draft.base.signing and not _is_restore(draft)
+        if is_newly_signed and format_rules.checks_whole_batches(draft.state.format):
+            older = []  # signing has closed all gaps
+        elif before is not None:
+            older = undelegated_zones(draft.base, before)
+        else:
+            continue
+        missing = set(undelegated_zones(draft.state, zone)).difference(older)
         if missing:
             child = to_text(min(missing))
             detail = f"{to_text(name)} is signed: without its NS records for {child}, resolvers would reject that zone"

@@ -265,6 +265,18 @@ def test_limit_of_names_refuses_only_new_names(monkeypatch: pytest.MonkeyPatch) 
     assert "at most 1 names" in refusal(cluster, move)
 
 
+def test_batch_cannot_move_names_to_a_zone_without_a_share(monkeypatch: pytest.MonkeyPatch) -> None:
+    def in_shop(label: str) -> ChangeClassRRset:
+        name = from_text(label, SHOP)
+        records = replace(rrset(label, "TXT", "x"), name=name)
+        return ChangeClassRRset((SHOP, name, records.type, "eu"), (PutRRset(records),))
+
+    cluster = with_classes(PutZone(SHOP, SETTINGS), in_shop("a"), for_class("eu", "a", "TXT", "x"))
+    monkeypatch.setattr("node.state.apply.classes.NAMES_MAX", 2)
+    move = BatchCommand((for_class("eu", "a", "TXT"), in_shop("b")))
+    assert "at most 2 names" in refusal(cluster, move)
+
+
 # --- damaged backups ------------------------------------------------------------------------------
 
 

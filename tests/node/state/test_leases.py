@@ -532,3 +532,10 @@ def test_directory_does_not_spare_an_address_for_the_service_of_a_subzone(cluste
     accept(cluster, PutService(replace(service("192.0.2.9", fqdn=app.name), zone=HOST)))
     accept(cluster, expiry_of(cluster, DIRECTORY))
     assert bool(cluster.addresses(A, app.name)) == stays
+
+
+def test_directory_takes_a_name_along_that_has_only_an_nsec(cluster: MemoryCluster) -> None:
+    leftover = rrset("a.host", "NSEC", "www A NSEC")
+    accept(cluster, put_with_lease(30, key=DIRECTORY), ChangeZone(ZONE, (PutRRset(leftover),), serial=10))
+    accept(cluster, expiry_of(cluster, DIRECTORY))
+    assert cluster.state.zones[ZONE].get(leftover.name, leftover.type) is None

@@ -322,3 +322,14 @@ def test_growth_is_found_without_looking_at_everything(cluster: MemoryCluster) -
     state = replace(cluster.state, **fields)
     for command in (transfer, PutService(service("192.0.2.1", fqdn=HOST)), PutEndpoint(WWW, Endpoint("::9"))):
         assert isinstance(apply_entry(state, state.index + 1, Entry(command, 1_000)).result, Accepted)
+
+
+def test_signing_counts_the_records_that_its_batch_adds(
+    empty: MemoryCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.state.apply.signing.SIGNED_NAMES_MAX", 3)
+    accept(empty, _CREATE)
+    accept(empty, quota(bytes=used(empty, "bytes") + 25_000))
+    growth = ChangeZone(ZONE, puts("b", 100))
+    assert "bytes" in refuse(empty, BatchCommand((growth, _SIGN))).detail
+    accept(empty, growth)

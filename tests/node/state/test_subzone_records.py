@@ -368,3 +368,12 @@ def test_undo_leaves_out_a_subzone_whose_name_has_a_cname_now(parent: Parent) ->
     index = parent.accept(PutZone(LAB, SETTINGS), DeleteZone(LAB))
     parent.accept(put(LAB_CNAME))
     assert parent.undo(index) == ["lab.example.org"]
+
+
+def test_batch_cannot_sign_the_parent_and_delete_the_delegation() -> None:
+    cluster = SigningCluster()
+    cluster.do(PutZone(LAB, SETTINGS))
+    batch = BatchCommand((SignZone(ZONE, KEY, TIME_S), ChangeZone(ZONE, (DeleteRRset(LAB, NS),))))
+    result = cluster.do(batch).result
+    assert isinstance(result, Refused)
+    assert "resolvers would reject that zone" in result.detail

@@ -4,7 +4,9 @@ A page identifies a record by a key derived from all its displayed values. So an
 else changed that record meanwhile, but not if they changed another record of the same name.
 """
 
+from functools import reduce
 from hashlib import blake2b
+from operator import xor
 
 import msgspec
 from msgspec.structs import replace
@@ -44,6 +46,21 @@ def record_key(record: IndexedRecord) -> str:
     return f"{to_text(rrset.name)}/{type_to_text(rrset.type)}/{identity}/{_version(record)}"
 
 
+def editor_key(record: IndexedRecord) -> str:
+    """Like ``record_key``, but it also finds the record after a change of its data: by the others of its RRset.
+
+    That takes a pass over the RRset, which is too slow for each row of a page.
+    """
+    others = _combine_hashes(records_of(record.rrset)) ^ _combine_hashes([record])
+    place = record_key(record).rsplit("/", 2)[0]
+    return f"{place}/{_data_hash(record)}-{others:x}/{_version(record)}"
+
+
+def _combine_hashes(records: list[IndexedRecord]) -> int:
+    """Return a hash of the data of all records. XOR with that of one record gives the hash of the others."""
+    return reduce(xor, (int(_data_hash(record), 16) for record in records), 0)
+
+
 def _data_hash(record: IndexedRecord) -> str:
     # Automatic hints change by themselves, which is no edit.
     return blake2b(lowercase_names(record.rrset.type, record.rdata or b""), digest_size=8).hexdigest()
@@ -68,13 +85,19 @@ class RecordLookup:
         self._title = f"{type_to_text(type_)} record for {relative_text(name, zone.name)}"
         self._present = [] if rrset is None else records_of(rrset)
         unchanged = [record for record in self._present if _version(record) == version]
-        if identity == _ONLY:
-            successors = self._present if len(self._present) == 1 else []
-        else:
-            successors = [record for record in self._present if _data_hash(record) == identity]
         self.is_unchanged = bool(unchanged)
-        self.record = next(iter(unchanged or successors), None)
+        self.record = next(iter(unchanged or self._find_successors(identity)), None)
         """The record as it is now; None if it is gone, or cannot be told from the others of its RRset."""
+
+    def _find_successors(self, identity: str) -> list[IndexedRecord]:
+        """Return the record with the same data, or else the one that stands beside the same other records."""
+        if identity == _ONLY:
+            return self._present if len(self._present) == 1 else []
+        data, _, others = identity.partition("-")
+        if same := [record for record in self._present if _data_hash(record) == data]:
+            return same
+        total = _combine_hashes(self._present)
+        return [record for record in self._present if f"{total ^ _combine_hashes([record]):x}" == others]
 
     def require_unchanged(self, hint: str) -> IndexedRecord:
         """Return the record. Raises ``Problem`` if it is not as the page showed it."""

@@ -13,6 +13,8 @@ from typing import Any, NamedTuple
 from node.dashboard.sent_forms import RETYPE
 
 SHOWN = "shown"
+VISIBLE = "visible"
+"""Comes with each checkbox that is stored as ticked. A browser sends neither a hidden nor an unticked checkbox."""
 
 
 class OtherChange(NamedTuple):
@@ -64,7 +66,14 @@ class ShownForm:
         if self.is_conflict and bool(stored) != self._was_shown(name, value):
             self.changes.append(OtherChange(label, "on" if stored else "off", is_contested=False, when=when))
             return bool(stored)
-        return value in self.typed_lists.get(name, ()) if self.typed else bool(stored)
+        was_hidden = self._was_shown(name, value) and _digest(name, value) not in self.typed_lists.get(
+            VISIBLE, ()
+        )
+        return value in self.typed_lists.get(name, ()) or (bool(stored) and (was_hidden or not self.typed))
+
+    def visibility_field(self, name: str, value: str) -> dict[str, str]:
+        """Return the field that is sent unless this checkbox is hidden."""
+        return {VISIBLE: _digest(name, value)}
 
     def needs_retyping(self, name: str, *, is_masked: bool) -> bool:
         """Return whether the user has typed a value into a field that cannot show it again."""

@@ -24,7 +24,7 @@ from node.dashboard.badges import Badge
 from node.dashboard.layout import form, page
 from node.dashboard.paging import PAGE_ROWS, read_page
 from node.dashboard.preview import propose_or_preview, with_accepted_loss
-from node.dashboard.record_edits import RecordLookup, ZoneEdit, record_key
+from node.dashboard.record_edits import RecordLookup, ZoneEdit, editor_key, record_key
 from node.dashboard.record_fields import (
     field_values,
     read_data,
@@ -212,7 +212,7 @@ def _editor(state: State, zone: Zone, request: Request) -> Row | None:
         "comment": record.comment,
     }
     return {
-        "key": record_key(record),
+        "key": editor_key(record),
         "row_id": _row_id(record),
         "fqdn": format_name(rrset.name),
         "fields": fields | field_values(rrset.type, record.rdata) | {"disabled": record.is_disabled},

@@ -299,3 +299,19 @@ def test_back_after_a_wrong_password_leads_to_the_page() -> None:
         page.go_back()
         assert page.url == user.origin + case.path
         assert len(user.sent) == 2
+
+
+def test_checkbox_that_was_hidden_comes_back_ticked() -> None:
+    case = FORMS["edit token"]
+    with form_user(case, **PHONE) as user:
+        user.open(case)
+        user.fill({"where": "some", "zones": True})
+        user.finish(case)
+
+        user.open(case)
+        user.fill({"role": "custom", "scopes": "nonsense"})
+        user.send(user.control(case.button))
+        assert user.page.locator("[data-refused]").count() == 1
+        user.fill({"role": "read"})
+        assert user.read({"zones": True}) == {"zones": True}
+        assert page_defects(user.page) == []

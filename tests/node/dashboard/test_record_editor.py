@@ -358,3 +358,19 @@ def test_disabling_one_of_two_records_keeps_its_lease(api: Api) -> None:
     post(api, record=keys(api, "192.0.2.2")[0], name="a", type="A", ipv4="192.0.2.2", disabled="on")
     assert stored(api, "a")["disabled_rdatas"] == ["192.0.2.2"]
     assert len(api.cluster.state.leases) == 1
+
+
+@pytest.mark.parametrize(
+    "theirs",
+    [["192.0.2.2", "192.0.2.3"], ["192.0.2.2"]],
+    ids=["changed", "deleted"],
+)
+def test_second_save_replaces_only_the_edited_record(api: Api, theirs: list[str]) -> None:
+    put(api, "pair", "A", "192.0.2.1", "192.0.2.2")
+    key = key_in_form(api.get(PATH, params={"edit": keys(api, "pair")[0]}))
+    put(api, "pair", "A", *theirs)
+    mine = {"name": "pair", "type": "A", "ipv4": "192.0.2.4"}
+    refused = post(api, record=key, **mine)
+    assert refused.status_code == 412
+    post(api, record=key_in_form(refused), **mine)
+    assert rdatas(api, "pair") == ["192.0.2.2", "192.0.2.4"]

@@ -5,6 +5,7 @@ import re
 import pyotp
 import pytest
 
+from node.dashboard.shown_forms import ShownForm
 from node.notify.settings import ReceiverStatus, Webhook
 from node.state.model.command_types import PutUser, RevokeUserTokens
 from tests.support.api import users
@@ -133,3 +134,14 @@ def test_wrong_code_keeps_the_password_fields(api: Api, alice: str) -> None:
     secret = re.findall(r"<code>([A-Z2-7]{32})</code>", refused.text)[0]
     code = pyotp.TOTP(secret).at(api.cluster.now_ms // 1000)
     assert users.send(api, alice, **form, code=code).status_code == 303
+
+
+@pytest.mark.parametrize("is_hidden", [False, True])
+def test_checkbox_that_is_not_sent_stays_ticked_only_if_it_was_hidden(is_hidden: bool) -> None:
+    first = ShownForm()
+    first.is_checked("zones", "example.org", "Zone", stored=True, when=None)
+    sent = first.hidden_fields({}, "index", is_outdated=False)
+    sent |= {} if is_hidden else first.visibility_field("zones", "example.org")
+    typed = {name: str(value) for name, value in sent.items()}
+    refused = ShownForm(typed=typed, typed_lists={name: [value] for name, value in typed.items()})
+    assert refused.is_checked("zones", "example.org", "Zone", stored=True, when=None) == is_hidden

@@ -24,7 +24,7 @@ from node.health.check import describe_check, describe_hosts, write_check
 from node.health.flap_damping import Hold
 from node.health.hosts import HostState
 from node.health.service import Maintenance, Override, Service
-from node.state.endpoints import effective_overrides, iter_endpoints, iter_voted_endpoints
+from node.state.endpoints import awaited_pool_keys, effective_overrides, iter_endpoints, iter_voted_endpoints
 from node.state.host_explanation import describe_host, describe_report, host_status, is_outvoted
 from node.state.publishers import addresses_of
 from node.state.service_explanation import explain_reason, find_reasons
@@ -106,6 +106,8 @@ def _iter_endpoint_rows(stored: ServiceState) -> Iterator[EndpointRow]:
     reasons = find_reasons(stored)
     own_overrides = dict(stored.overrides)
     voted = {endpoint.key for endpoint, _ in iter_voted_endpoints(stored)}
+    # The name of a pool that lends its fallback, or waits for a verdict, is stored as up. The selection knows better.
+    unproven = awaited_pool_keys(stored) - voted
     for endpoint, health in iter_endpoints(stored):
         address = endpoint.key
         is_published = address in stored.published
@@ -113,7 +115,7 @@ def _iter_endpoint_rows(stored: ServiceState) -> Iterator[EndpointRow]:
         settings["address"] = address
         yield EndpointRow(
             **settings,
-            verdict=health.verdict,
+            verdict="undecided" if health.verdict == "up" and address in unproven else health.verdict,
             published=is_published,
             reason=reasons[address],
             why_not_published="" if is_published else explain_reason(stored, endpoint, health, reasons),

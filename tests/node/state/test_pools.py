@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from node.api_types.builders.services import service_row
 from node.health.check import NO_CHECK, Check
 from node.health.fail_open import FailOpen
 from node.health.flap_damping import Failback
@@ -117,6 +118,15 @@ def test_drained_pool_lends_its_fallback_without_an_alert() -> None:
     cluster.drain(EU, FIRST)
     assert cluster.answer(WWW) == APOLOGY
     assert cluster.alerts(WWW) == []
+
+
+def test_drained_pool_that_lends_its_fallback_is_not_shown_as_up() -> None:
+    cluster = FailureCluster()
+    cluster.create(pool(EU, FIRST, **WITH_APOLOGY))
+    cluster.create(unchecked(WWW, EU))
+    assert service_row(cluster.service(WWW)).endpoints[0].verdict == "up"
+    cluster.drain(EU, FIRST)
+    assert service_row(cluster.service(WWW)).endpoints[0].verdict == "undecided"
 
 
 def test_fallback_of_a_dead_pool_beats_a_dead_ipv4_address_beside_ipv6() -> None:

@@ -182,3 +182,11 @@ def test_doctor_says_to_wait_for_the_first_domain_before_the_switch(api: Api, in
     waiting, _, switching = advice_of_doctor(api, "second.com").partition("; then ")
     assert "wait until first.com has been delegated" in waiting
     assert switching.startswith("set the name servers")
+
+
+def test_doctor_advises_to_wait_for_the_first_domain_also_if_it_cannot_check(
+    api: Api, internet: Internet
+) -> None:
+    internet.running.clear()
+    api.put("/v1/zones/second.com", json={}).raise_for_status()
+    assert "wait until first.com has been delegated" in advice_of_doctor(api, "second.com")

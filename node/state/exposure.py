@@ -6,7 +6,7 @@ from functools import cache
 from typing import NamedTuple
 
 from node.health.selection import record_of
-from node.health.service import HostName, find_endpoint, parse_endpoint
+from node.health.service import HostName, find_endpoint, parse_server
 from node.state.endpoints import keys_of_server
 from node.state.former_records import HOST_TYPES, has_server, servers_in, servers_outside_zone
 from node.state.publishers import addresses_of, iter_publishers
@@ -48,7 +48,7 @@ def find_exposure(state: State, server: str) -> Exposure:
     A host name counts where records or services lead to it, and where other names have one of its addresses. Its own
     records do not count. Raises ``ValueError``.
     """
-    parsed = parse_endpoint(server)
+    parsed = parse_server(server)
     wanted = server_bytes(server)
     host = Name(wanted) if isinstance(parsed, HostName) else None
     own = _find_addresses(state, host) if host else {}
@@ -230,7 +230,7 @@ def _find_addresses(state: State, host: Name) -> dict[bytes, str]:
 
 def server_bytes(text: str) -> bytes:
     """Return an IP address or host name as ``FormerRecord.server`` has it. Raises ``ValueError``."""
-    parsed = parse_endpoint(text)
+    parsed = parse_server(text)
     return record_of(parsed if isinstance(parsed, HostName) else str(parsed))[1]
 
 

@@ -9,7 +9,7 @@ from node.api.http.query_params import read_count
 from node.api.http.routes import Route
 from node.api.waiting.caches import find_use
 from node.api_types.caches import ServerUse
-from node.health.service import parse_endpoint
+from node.health.service import parse_server
 
 
 @Route(
@@ -38,7 +38,7 @@ def get_cached(context: ApiContext, request: Request) -> Response:
     after_index = read_count(request, "after", 0)
     if "server" in request.query:
         try:
-            parse_endpoint(server)
+            parse_server(server)
         except ValueError as error:
             raise Problem("invalid", str(error)[:300]) from None
     use = find_use(context, server, after_index)

@@ -90,7 +90,13 @@ def split_selector(state: State, selector: str) -> tuple[list[ServiceState], str
     """Return the services that a selector of endpoints covers, and its pattern for endpoints. Raises ``Problem``."""
     if is_address(selector):
         return [state.services[fqdn] for fqdn in sort_names(state.services)], selector
-    service_pattern, _, endpoint_pattern = selector.partition("/")
+    # A name can have a slash, too (RFC 2317), and so can the network behind it.
+    slashes = (at for at, char in enumerate(selector[:PATTERN_CHARACTERS_MAX]) if char == "/")
+    service_pattern = next(
+        (selector[:at] for at in slashes if _find_exact(state.services, selector[:at])),
+        selector.partition("/")[0],
+    )
+    endpoint_pattern = selector[len(service_pattern) + 1 :]
     if not endpoint_pattern:
         raise Problem(
             "invalid",

@@ -11,7 +11,7 @@ from node.api_types.caches import CacheWait, ServedRecord, ServerUse
 from node.api_types.confirmations import Confirmation
 from node.api_types.times import format_time
 from node.health.selection import SERVICE_TYPES, WITHDRAWN
-from node.health.service import HostName, parse_endpoint
+from node.health.service import HostName, parse_server
 from node.state.endpoints import counted_states, why_needed
 from node.state.event_values import format_some
 from node.state.exposure import (
@@ -121,7 +121,7 @@ def find_use(context: ApiContext, server: str, after_index: int = 0) -> ServerUs
     now_ms = context.cluster.now_ms()
 
     return ServerUse(
-        str(parse_endpoint(server)) if server else "",
+        str(parse_server(server)) if server else "",
         state.index,
         [ServedRecord(format_name(row.name), type_to_text(row.type), row.ttl) for row in published],
         published_count=len(exposure.published),
@@ -183,7 +183,7 @@ def find_withdrawn_use(context: ApiContext, words: str) -> ServerUse | None:
     Most host names in a search are not servers, so they count only if former records led to them.
     """
     try:
-        is_host = isinstance(parse_endpoint(words), HostName)
+        is_host = isinstance(parse_server(words), HostName)
     except ValueError:
         return None
     former_servers = (row.server for _, row in iter_former_records(context.state()))

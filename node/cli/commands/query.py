@@ -127,13 +127,14 @@ def explain(session: Session, name: str, type_: str | None, client: str | None) 
 
     -v adds the votes, rules and overrides of each endpoint.
     """
-    fqdn, _, address = name.partition("/")
+    fqdn, _, address = name.rpartition("/") if "/" in name[1:] else (name, "", "")
     query_type = type_ or ("AAAA" if ":" in address else "A")
-    params = {"from": client}
-    explanation = session.client.read(
-        ExplanationRow, "/v1/explain", name=fqdn, type=query_type.upper(), **params
-    )
-    if address:
+    params = {"type": query_type.upper(), "from": client}
+    explanation = session.client.read(ExplanationRow, "/v1/explain", name=fqdn, **params)
+    if address and explanation.kind == "outside" and not explanation.endpoints:
+        # The slash is a part of the name, as in 5.0/26.2.0.192.in-addr.arpa (RFC 2317).
+        explanation = session.client.read(ExplanationRow, "/v1/explain", name=name, **params)
+    elif address:
         kept = [
             endpoint
             for endpoint in explanation.endpoints

@@ -31,10 +31,10 @@ def wait(session: Session, server: str, dry_run: bool) -> ExitCode:
     """
     # Imported here, because --help does not need msgspec.
     from node.cli import cache_wait
-    from node.health.service import endpoint_key
+    from node.health.service import parse_server
 
     try:
-        server = endpoint_key(server.strip("[]"))
+        server = str(parse_server(server.strip("[]")))
     except ValueError as error:
         raise usage(str(error), "qdns wait 192.0.2.7") from None
     out = session.out

@@ -1,8 +1,8 @@
 """The rules that a format has changed, each as a question about a format.
 
 A cluster applies a new rule only after ``qdns upgrade finish``, and replays old log entries by the old one. Code asks
-``format_rules.avoids_replicas(state.format)``, and never compares a format with a number. When ``OLDEST_FORMAT``
-reaches a rule's format, delete the rule and the code for its "no". See docs/development/formats.md.
+``format_rules.avoids_replicas(state.format)``, and never compares a format with a number. Stored data of every
+format must open whole, so the old rules stay. See docs/development/formats.md.
 """
 
 from collections.abc import Callable

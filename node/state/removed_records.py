@@ -4,11 +4,10 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from itertools import islice
 from operator import itemgetter
-from typing import TYPE_CHECKING
 
 import msgspec
 
-from node.state.state import Delivery, RemovedRecord
+from node.state.state import Delivery, RemovedRecord, State
 from node.state.zone_queries import is_catalog
 from node.zone.budget import can_afford, charge, charge_for_loop
 from node.zone.name import Name
@@ -18,10 +17,6 @@ from node.zone.rrset import (
     served_rrset,
 )
 from node.zone.zone import Zone
-
-if TYPE_CHECKING:
-    from node.state.draft import Draft
-
 
 REMOVED_RECORDS_MAX = 10_000
 """Limit of removed records that are remembered for each push target."""
@@ -39,31 +34,31 @@ _Record = tuple[Name, int, bytes]
 """Name, type and data."""
 
 
-def remember_removed(
-    draft: Draft, index: int, zone: Name, records: Iterable[_Record] | None, *, only_all: bool = False
-) -> None:
+def with_removed_records(
+    state: State, index: int, zone: Name, records: Iterable[_Record] | None, *, only_all: bool = False
+) -> State:
     """Remember removed records for the push targets that may still have them; see ``RemovedRecord``.
 
     ``records`` is None if it is too much work to find them. With ``only_all``, they are remembered only for
     the targets that get every record of a zone.
     """
-    targets = draft.state.targets
+    targets = state.targets
     if not targets:
-        return
+        return state
 
     followers = sorted(
         name
         for name, row in charge_for_loop(targets, 1).items()
         if row.spec.covers(zone) and (row.spec.records == "all" or not only_all)
     )
-    if not followers or is_catalog(draft.state, zone):
-        return
+    if not followers or is_catalog(state, zone):
+        return state
 
     removed_records = sorted(islice(records or (), REMOVED_RECORDS_MAX + 1))
     are_too_many = records is None or len(removed_records) > REMOVED_RECORDS_MAX
     removed = [] if are_too_many else [RemovedRecord(index, zone, *record) for record in removed_records]
 
-    deliveries = draft.state.deliveries
+    deliveries = state.deliveries
     charge(len(removed_records) + len(removed) * (1 + len(followers)) // 2)
     for name in followers:
         pushed = [
@@ -72,23 +67,23 @@ def remember_removed(
         if pushed or are_too_many:
             after = _add_removed_records(deliveries.get(name, Delivery()), pushed, are_too_many=are_too_many)
             deliveries = deliveries.set(name, after)
-    draft.update(deliveries=deliveries)
+    return msgspec.structs.replace(state, deliveries=deliveries)
 
 
-def restore_removed_records(draft: Draft, zone: Name) -> None:
+def with_returned_zone(state: State, index: int, zone: Name) -> State:
     """Let push targets remove the records that a zone had before it was deleted, now that it exists again."""
-    deliveries = draft.state.deliveries
-    for name, delivery in sorted(draft.state.deliveries.items()):
+    deliveries = state.deliveries
+    for name, delivery in sorted(state.deliveries.items()):
         if any(
             record.zone == zone and not record.index for record in charge_for_loop(delivery.removed_records)
         ):
             records = []
             for record in delivery.removed_records:
                 is_waiting = record.zone == zone and not record.index
-                records.append(msgspec.structs.replace(record, index=draft.index) if is_waiting else record)
+                records.append(msgspec.structs.replace(record, index=index) if is_waiting else record)
             removed = tuple(records)
             deliveries = deliveries.set(name, msgspec.structs.replace(delivery, removed_records=removed))
-    draft.update(deliveries=deliveries)
+    return msgspec.structs.replace(state, deliveries=deliveries)
 
 
 def is_comparable(zone: Zone) -> bool:

@@ -1,16 +1,11 @@
 """The lifetimes of zones, and the serials with which a zone continues after a deleted one of its name."""
 
-from typing import TYPE_CHECKING
-
 import msgspec
 
 from node.state.state import State, ZoneLifetime
 from node.zone import serial as serials
 from node.zone.name import Name
 from node.zone.zone import Zone, with_serial
-
-if TYPE_CHECKING:
-    from node.state.draft import Draft
 
 DELETED_ZONES_MAX = 20_000
 """Limit of deleted zones in ``State.zone_lifetimes``."""
@@ -45,55 +40,50 @@ def continued_serial(state: State, name: Name, serial: int) -> int:
     return serial if serial != 1 and serials.is_newer(serial, last) else serials.add(last, 1)
 
 
-def with_continued_serial(draft: Draft, zone: Zone) -> Zone:
+def with_continued_serial(state: State, zone: Zone) -> Zone:
     """Return a zone with its ``continued_serial``.
 
     The serial of a secondary zone is its primary's, and that of a zone with signatures is covered by them.
     """
-    if zone.is_signed or zone.name in draft.state.secondary_zones:
+    if zone.is_signed or zone.name in state.secondary_zones:
         return zone
-    return with_serial(zone, continued_serial(draft.state, zone.name, zone.serial), ())
+    return with_serial(zone, continued_serial(state, zone.name, zone.serial), ())
 
 
-def start_lifetime(draft: Draft, zone: Zone) -> None:
-    """Record that a zone was created."""
-    first_event = draft.event_count if zone.name in draft.deleted else 0
-    last_serial = _unpassed_serial(draft, zone)
-    if zone.name in draft.state.secondary_zones:  # until its first transfer, its serial means nothing
-        last_serial = zone_lifetime(draft.state, zone.name).last_serial
-    lifetime = ZoneLifetime(draft.index, first_event, draft.entry.at_ms, last_serial=last_serial)
-    draft.put_row("zone_lifetimes", zone.name, lifetime)
+def start_lifetime(state: State, zone: Zone, index: int, first_event: int, at_ms: int) -> ZoneLifetime:
+    """Return the lifetime of a zone that is created."""
+    last_serial = _unpassed_serial(state, zone)
+    if zone.name in state.secondary_zones:  # until its first transfer, its serial means nothing
+        last_serial = zone_lifetime(state, zone.name).last_serial
+    return ZoneLifetime(index, first_event, at_ms, last_serial=last_serial)
 
 
-def remember_serial(draft: Draft, zone: Zone) -> None:
-    """Keep the serial of a zone that is deleted or replaced, so that the next one can continue above it."""
-    unpassed = _unpassed_serial(draft, zone)
+def lifetime_with_serial(state: State, zone: Zone) -> ZoneLifetime:
+    """Return the lifetime of a zone that is deleted or replaced, with the serial above which the next one starts."""
+    unpassed = _unpassed_serial(state, zone)
     last_serial = zone.serial if unpassed is None else unpassed
-    lifetime = msgspec.structs.replace(zone_lifetime(draft.state, zone.name), last_serial=last_serial)
-    draft.put_row("zone_lifetimes", zone.name, lifetime)
+    return msgspec.structs.replace(zone_lifetime(state, zone.name), last_serial=last_serial)
 
 
-def _unpassed_serial(draft: Draft, zone: Zone) -> int | None:
+def _unpassed_serial(state: State, zone: Zone) -> int | None:
     """Return the last serial of the deleted zones of this name, unless the zone has a newer one.
 
     For example, a zone is deleted at serial 500, and a secondary zone with serial 10 takes its place. If that is
     deleted too, the next zone must still start above 500.
     """
-    last = zone_lifetime(draft.state, zone.name).last_serial
+    last = zone_lifetime(state, zone.name).last_serial
     return None if last is None or serials.is_newer(zone.serial, last) else last
 
 
-def end_lifetime(draft: Draft, name: Name) -> None:
-    """Record that a zone was deleted. At the limit, forget the older half of the deleted zones."""
-    ended = msgspec.structs.replace(zone_lifetime(draft.state, name), deleted_index=draft.index)
-    draft.put_row("zone_lifetimes", name, ended)
-    lifetimes = draft.state.zone_lifetimes
-    if len(lifetimes) - len(draft.state.zones) <= DELETED_ZONES_MAX:
-        return
+def without_old_lifetimes(state: State) -> State:
+    """At the limit, forget the older half of the deleted zones."""
+    lifetimes = state.zone_lifetimes
+    if len(lifetimes) - len(state.zones) <= DELETED_ZONES_MAX:
+        return state
     # This is rare and not charged: a client with a small budget must still be able to delete its zone.
     deletions = sorted((row.deleted_index, zone) for zone, row in lifetimes.items() if row.deleted_index)
     forgotten = deletions[: DELETED_ZONES_MAX // 2]
     for _, zone in forgotten:
         lifetimes = lifetimes.delete(zone)
     newest_index, _ = forgotten[-1]
-    draft.update(zone_lifetimes=lifetimes, forgotten_deletion_index=newest_index)
+    return msgspec.structs.replace(state, zone_lifetimes=lifetimes, forgotten_deletion_index=newest_index)

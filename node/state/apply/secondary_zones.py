@@ -31,7 +31,7 @@ from node.state.publishers import count_publishers, iter_publishers
 from node.state.removed_records import REMOVED_RECORDS_MAX
 from node.state.shares import fits_share
 from node.state.state import Refused, Result, State
-from node.state.zone_lifetimes import remember_serial, with_continued_serial
+from node.state.zone_lifetimes import lifetime_with_serial, with_continued_serial
 from node.state.zone_queries import is_catalog, zone_above
 from node.util.addresses import is_server
 from node.util.shell import quote_word
@@ -219,7 +219,7 @@ def _add(draft: Draft, source: SecondaryZone, catalog: Name | None = None) -> Re
     )
     draft.writable.add(source.name)
     if zone is not None:
-        remember_serial(draft, zone)
+        draft.put_row("zone_lifetimes", zone.name, lifetime_with_serial(draft.state, zone))
         draft.put_zone(zone, ())  # refuses it if it has a service
         return None
     result = zones.put_zone(draft, PutZone(source.name, _PLACEHOLDER))
@@ -261,7 +261,7 @@ def promote_zone(draft: Draft, command: PromoteZone) -> Result:
     for name in names:
         draft.put_row("secondary_zones", name, None)
         zone = draft.state.zones[name]
-        serial = with_continued_serial(draft, zone).serial  # from now on, the serials are our own
+        serial = with_continued_serial(draft.state, zone).serial  # from now on, the serials are our own
         if serial == zone.serial:
             draft.put_zone(zone, ())
         else:

@@ -1,6 +1,6 @@
 """The records of a subzone in its parent zone, if the cluster has both.
 
-1. In a parent, the cluster changes only its own records. These are the NS records that ``delegate`` has copied
+1. In a parent, the cluster changes only its own records. These are the NS records that ``Draft.delegate`` has copied
    from the subzone, and the DS records of the subzone's present and former keys. The others may be those of a provider
    that has a copy of the subzone.
 2. A CNAME that is in the way of a delegation refuses the entry.
@@ -14,7 +14,7 @@ Before format 5, the cluster replaces a CNAME and foreign DS records, and delete
 
 from collections.abc import Iterable
 
-from node.state.delegations import DELEGATED, delegate, is_own_delegation
+from node.state.delegations import DELEGATED, is_own_delegation
 from node.state.draft import KEY_TTL, Draft
 from node.state.event_values import format_some
 from node.state.model.command import DeleteZone
@@ -110,7 +110,7 @@ def retry_blocked_delegations(draft: Draft) -> None:
     for name in sorted(draft.blocked_delegations):
         draft.blocked_delegations.remove(name)
         if name in draft.state.zones:
-            delegate(draft, draft.state.zones[name])
+            draft.delegate(draft.state.zones[name])
 
 
 def refuse_blocked_delegations(draft: Draft) -> Refused | None:
@@ -175,7 +175,7 @@ def undelegate(draft: Draft, before: State, command: DeleteZone) -> None:
     draft.change_zone(parent, changes)
     # The zones below the deleted one now have the zone above as their parent.
     for child in sorted(apex for apex in charge_for_loop(draft.state.zones) if is_within(apex, name)):
-        delegate(draft, draft.state.zones[child])
+        draft.delegate(draft.state.zones[child])
 
 
 def refuse_lost_delegations(draft: Draft) -> Refused | None:

@@ -89,7 +89,7 @@ LIMITS = {
         "state.apply.users:USERS_MAX": "Users",
         "state.apply.users:SESSIONS_MAX": "Sessions of one user (another login ends the oldest session)",
         "state.apply.tokens:TOKENS_MAX": "API tokens",
-        "state.model.token_scopes:SCOPES_MAX": "Scopes of one token",
+        "state.model.token_scopes:SCOPES_MAX": "Scopes of one token or user",
         "api.http.body_budget:LIMITED_BYTES_MAX": "Size of a request body, unless an administrator sends it",
         "api.http.field_limits:FIELD_CHARACTERS_MAX": "Length of a string in a request body, except records and files",
         "api.http.field_limits:HEAD_CHARACTERS_MAX": "Length of a path, a query parameter or a header",

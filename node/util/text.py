@@ -14,10 +14,7 @@ _UNPRINTABLE = re.compile(
     r"\U000e0020-\U000e007f\U000f0000-\U000ffffd\U00100000-\U0010fffd]"
 )
 """Control, format, surrogate and private characters, and separators other than the space, as of Unicode 14."""
-_ESCAPED_CODE = "x(0[0-8b-f]|[189][0-9a-f]|7f|5c)"
-"""What follows the backslash in an escape of ``escape_controls``."""
-_ESCAPE = re.compile(rf"\\{_ESCAPED_CODE}")
-_NEEDS_ESCAPE = re.compile(rf"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]|\r(?!\n)|\\(?={_ESCAPED_CODE})")
+_NEEDS_ESCAPE = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]|\r(?!\n)")
 _UNSAFE_IN_JSON = re.compile(r"[\x7f-\x9f\ud800-\udfff]")
 """Control characters that JSON does not escape, and surrogates, which stand for bytes that are not UTF-8."""
 
@@ -115,14 +112,9 @@ def one_line(text: str, characters_max: int | None = None) -> str:
 def escape_controls(text: str) -> str:
     r"""Write control characters as in ``\x1b``, so that an export cannot control a terminal. Tabs and line ends stay.
 
-    A backslash becomes ``\x5c`` only where it would be read as the start of such an escape.
+    Backslashes stay, and nothing reads the escapes back: other programs mean ``C:\x86`` as it stands.
     """
     return _NEEDS_ESCAPE.sub(lambda match: f"\\x{ord(match[0]):02x}", text)
-
-
-def unescape_controls(text: str) -> str:
-    """Reverse ``escape_controls``."""
-    return _ESCAPE.sub(lambda match: chr(int(match[1], 16)), text)
 
 
 def escape_json_controls(text: str) -> str:

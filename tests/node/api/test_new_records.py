@@ -209,7 +209,7 @@ def test_stored_contact_can_be_sent_as_it_is_shown(api: Api, contact: str) -> No
 
 @pytest.mark.parametrize("is_disabled", [False, True])
 @pytest.mark.parametrize(
-    "comment", ["a ", " a", " ", "a\nb", "a\r\nb\n", "a\u2028b\u00a0", "a\tb\x00\x1a", '("; \\']
+    "comment", ["a ", " a", " ", "a\nb", "a\r\nb\n", "a\u2028b\u00a0", "a\tb\x00\x1a", "\x1b" * 255, '("; \\']
 )
 def test_export_matches_any_comment(api: Api, comment: str, is_disabled: bool) -> None:
     for type_, text in (("NAPTR", GOOD), ("TYPE999", r"\# 0"), ("A", "192.0.2.1")):

@@ -25,6 +25,7 @@ def read_rows(text: str) -> list[list[str]]:
         ("\r=1", r"'\x0d=1"),
         ("a\r=1", r"a\x0d=1"),
         ("\x1b[2J \x9b", r"\x1b[2J \x9b"),
+        (r'"C:\\build\\x86"', r'"C:\\build\\x86"'),
         (-5, "-5"),
         (-0.00001, "-1e-05"),
     ],

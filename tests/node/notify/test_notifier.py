@@ -130,11 +130,25 @@ def test_all_nodes_wait_as_long_as_the_receiver_asks() -> None:
 
     async def scenario() -> None:
         world.log.vote("192.0.2.1", up=False)
-        await until(lambda: len(world.attempts) == 2, "the second attempt", limit_s=200)
+        await until(lambda: len(world.attempts) > len(NODES), "a node tries again", limit_s=400)
 
     run_notifiers(world, scenario)
-    (first_s, _), (second_s, _) = world.attempts
-    assert second_s - first_s == pytest.approx(91, abs=1)
+    *_, (refused_s, _), (repeated_s, _) = world.attempts
+    assert repeated_s - refused_s == pytest.approx(91, abs=1)
+
+
+def test_wait_for_one_node_does_not_hold_back_the_next() -> None:
+    """A service may limit only the address of the first node, which is tried first for each alert."""
+    world = World()
+    world.error = NotificationError("the service answered HTTP 429 (retry after 300 s)")
+
+    async def scenario() -> None:
+        world.log.vote("192.0.2.1", up=False)
+        await until(lambda: bool(world.attempts), "the first attempt")
+        world.error = None
+        assert await until(lambda: bool(world.accepted), "told", limit_s=400) < 5
+
+    run_notifiers(world, scenario)
 
 
 @pytest.mark.parametrize(("url", "attempts"), [("https://hooks.example.net/new", 1), ("", 0)])

@@ -56,13 +56,14 @@ def read_login(environ: Mapping[str, str]) -> Login | None:
 
 def write_login(path: Path, urls: tuple[str, ...], token: str, ca: bytes | None) -> None:
     """Replace the stored login. Raises ``Failure``."""
-    from node.cli.machine.atomic_files import PRIVATE, NewFile, unwritable, write_new
+    from node.cli.machine.atomic_files import PRIVATE, NewFile, remove_files, unwritable, write_new
 
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        # First, so that the former token is never used with the new CA. It refuses the same links as ``write_new``.
+        remove_files([path, path.with_name(_CA_FILE)], None)
     except OSError as error:
-        raise unwritable(error) from None
-    delete_login(path)  # first, so that the former token is never used with the new CA
+        raise unwritable(error, path) from None
     files = {} if ca is None else {path.with_name(_CA_FILE): NewFile(ca, PRIVATE)}
     stored = {"urls": urls, "token": token, "has_ca": ca is not None}
     files[path] = NewFile(f"{json.dumps(stored, indent=2)}\n".encode(), PRIVATE)

@@ -10,6 +10,7 @@ import pytest
 from node.cli.errors import ExitCode, Failure
 from node.cli.machine import atomic_files
 from node.cli.machine.atomic_files import NewFile, keep_copy, open_new, remove_files, replacing, write_new
+from node.cli.stored_login import write_login
 from tests.node.cli.fake import Serve
 from tests.support.cli.results import Qdns, Result, RunCommands
 from tests.support.repository import ROOT
@@ -127,6 +128,14 @@ def test_nothing_is_removed_behind_the_link_of_another_user() -> None:
     make_link("backups/link", "../etc")
     with pytest.raises(PermissionError, match=REFUSAL):
         remove_files([Path("backups/link/shadow")], None)
+
+
+@pytest.mark.usefixtures("backups")
+def test_refused_login_keeps_the_former_one() -> None:
+    make_link("backups/link", "../etc")
+    with pytest.raises(Failure, match=REFUSAL):
+        write_login(Path("backups/link/shadow"), ("https://192.0.2.1",), "token", None)
+    assert Path("etc/shadow").exists()
 
 
 def read_files(folder: Path) -> dict[Path, bytes]:

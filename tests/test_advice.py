@@ -222,7 +222,7 @@ NO_ADVICE = {
     "docs/reference/service-answers.md:Settings without effect": "when you remove a node",
     "docs/reference/nodes.md:Two clusters with one name": "or `qdns restore`. The two clusters",
     "docs/reference/secondaries.md:Migration": "To move away",
-    "docs/index.md:Run the cluster": "[Replace a failed node]",
+    "docs/index.md:Pages by task": "[replace a node]",
     "docs/tutorial.md:Tutorial: set up three name servers": "and replace a machine",
     f"{_NODE}:log_level": "is reset when the node",
     "node/api/v1/dnssec.py:unsign": "remove dnssec there on all nodes",

@@ -254,7 +254,10 @@ class ServiceRow(ServiceSummary, kw_only=True):
 class ServiceWritten(Written):
     """Result of creating or replacing a service."""
 
-    longer_ttl_s: Annotated[int, doc("seconds for which resolvers may keep its name with a former, longer TTL")]
+    longer_ttl_s: Annotated[
+        int, doc("seconds for which resolvers may keep its name with a former, longer TTL")
+    ] = 0
+    """A retry lacks it if the write can no longer be planned."""
 
 
 class FlapLimitKeys(Struct):

@@ -189,3 +189,11 @@ def test_push_diff_says_what_is_left_out(qdns: Qdns, serve: Serve) -> None:
     note = "the NS records of the apex are not pushed"
     serve({"GET /v1/push/far/diff": {"target": "far", "changes": [], "note": note, "other_addresses": []}})
     assert qdns("push", "diff", "far").out == f"note: {note}\nfar has no differences\n"
+
+
+@pytest.mark.parametrize(("is_changed", "text"), [(True, "failover ended"), (False, "no failover was active")])
+def test_end_of_a_failover_reads_the_response_to_a_retry(
+    qdns: Qdns, serve: Serve, is_changed: bool, text: str
+) -> None:
+    serve({f"DELETE {WWW}/failover": {"index": 4, "serial": None, "changed": is_changed}})
+    assert text in qdns("service", "failover", "www.example.com", "--auto").out

@@ -193,7 +193,8 @@ def down(session: Session) -> None:
     with nodes.locked():
         stopped = nodes.stop()
     names = ", ".join(member.name for member in stopped)
-    session.out.line(f"stopped {names}" if stopped else "no node was running")
+    nothing = "no node was running in the background; a `qdns run` is not stopped"
+    session.out.line(f"stopped {names}" if stopped else nothing)
     if nodes.uses_systemd:
         write_stderr(f"note: this command does not stop the systemd service; use: systemctl stop {SERVICE}")
 

@@ -99,7 +99,7 @@ def test_up_status_kill_restart_down(qdns: Qdns, cluster: LocalCluster) -> None:
     assert down.code == 0
     assert down.out == "stopped ns1, ns2\n"
     assert pids(cluster) == [None, None]
-    assert qdns("cluster", "down").out == "no node was running\n"
+    assert qdns("cluster", "down").out == "no node was running in the background; a `qdns run` is not stopped\n"
 
 
 @pytest.mark.parametrize("has_zone", [False, True])
@@ -307,7 +307,10 @@ def test_stale_pid_file(qdns: Qdns, cluster: LocalCluster) -> None:
     cluster.directory.mkdir(parents=True)
     with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as other_process:
         cluster.members[0].program.pid_path.write_text(f"{other_process.pid}\n")
-        assert qdns("cluster", "down").out == "no node was running\n"
+        assert (
+            qdns("cluster", "down").out
+            == "no node was running in the background; a `qdns run` is not stopped\n"
+        )
         assert other_process.poll() is None
         assert qdns("cluster", "up", "--detach").code == 0
         assert other_process.pid != cluster.members[0].program.pid()

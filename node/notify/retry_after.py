@@ -11,7 +11,10 @@ import requests
 from node.util.http_client import retry_after_s
 
 WAIT_MAX_S = 300
-"""As long as the longest usual pause. A proxy that asks for an hour must not hold back alerts after it has recovered."""
+"""As long as the longest usual pause.
+
+A proxy that asks for an hour must not hold back alerts after it has recovered.
+"""
 _WAIT = re.compile(r"the \w+ answered HTTP \d+ \(retry after (\d{1,3}) s\)")
 
 

@@ -98,7 +98,9 @@ def list_parts() -> list:
     cases = []
     for page in PAGES:
         marks = pytest.mark.safety if page.stem in SAFETY_PAGES else ()
-        parts = [part for part in re.split(r"(?=<!-- nodes \d -->)", page.read_text()) if list(read_commands(part))]
+        parts = [
+            part for part in re.split(r"(?=<!-- nodes \d -->)", page.read_text()) if list(read_commands(part))
+        ]
         for number, part in enumerate(parts, start=1):
             cases.append(pytest.param(page, part, marks=marks, id=f"{page.stem}-{number}"))
     return cases

@@ -138,9 +138,8 @@ def _iter_parent_warnings(
                 f"the DS of {place} is deleted too; if the zone is signed at {servers}, "
                 "add the DS again after the deletion"
             )
-        elif (
-            not format_rules.spares_parent_records(after.format) and name not in before.signing
-        ):  # to stop signing is to ask for this deletion
+        elif not format_rules.spares_parent_records(after.format) and name not in before.signing:
+            # Not for a zone that was signed: to stop signing is to ask for this deletion.
             yield (
                 f"the DS of {place} is deleted to make way for that of the cluster's key; "
                 f"to keep it, leave the zone unsigned here while it is delegated to {servers}"

@@ -73,6 +73,11 @@ secret = "file:hook-key"
 severity = "info"
 
 [[notify]]
+name = "unusable"
+type = "webhook"
+url = "file:unusable"
+
+[[notify]]
 name = "mail"
 type = "mail"
 server = "127.0.0.1:9"
@@ -100,7 +105,8 @@ def test_secrets_are_not_disclosed(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     known = {name: new_secret() for name in ("push-token", "hook-key", "api-token", "cookie")}
     known["raft"] = secrets.token_hex(32)
     known["tsig"] = base64.b64encode(secrets.token_bytes(32)).decode()
-    known["hook"] = f"http://user:{new_secret()}@127.0.0.1:{refusing}/{new_secret()}?key={new_secret()}"
+    known["hook"] = f"http://127.0.0.1:{refusing}/{new_secret()}?key={new_secret()}"
+    known["unusable"] = f"http://user:{new_secret()}@127.0.0.1:{refusing}/{new_secret()}?key={new_secret()}"
     password = new_secret()
     monkeypatch.setenv("MAIL_PASSWORD", password)
     process = Process(tmp_path, CONFIG.replace("{refusing}", str(refusing)), known)
@@ -116,9 +122,9 @@ def test_secrets_are_not_disclosed(tmp_path: Path, monkeypatch: pytest.MonkeyPat
         def everything_failed() -> bool:
             receivers = json.loads(read("/v1/notify")).get("items", ())
             targets = json.loads(read("/v1/push")).get("items", ())
-            return {row["state"] for row in receivers} == {"failing"} and all(
-                row["attempts"] for row in targets
-            )
+            states = {row["name"]: row["state"] for row in receivers}
+            expected = {"hook": "failing", "mail": "failing", "unusable": "unreadable"}
+            return states == expected and all(row["attempts"] for row in targets)
 
         wait_until(everything_failed, "every way out has failed", 60)
         requests.get(base + "/v1/status", headers={"Authorization": f"Bearer {wrong}"}, timeout=10)
@@ -135,11 +141,10 @@ def test_secrets_are_not_disclosed(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     log = (tmp_path / "log").read_text()
     assert '"level": "debug"' in log
     parts = {part for text in known.values() for part in (text, *text.split("/"), text.partition("?key=")[2])}
-    hook = known["hook"]
     parts |= {
         password,
         wrong,
-        hook.partition("user:")[2].partition("@")[0],
+        known["unusable"].partition("user:")[2].partition("@")[0],
         base64.b64decode(known["tsig"]).hex(),
     }
     parts |= {line for line in (tmp_path / "key.pem").read_text().splitlines() if "-" not in line}

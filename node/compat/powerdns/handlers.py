@@ -28,7 +28,8 @@ from node.state.model.command import (
 from node.state.model.secondary_types import RequestRefresh
 from node.state.state import Accepted, Refused, State
 from node.util.cancellation import until_cancelled
-from node.zone.files.zone_file import format_zone_file
+from node.util.text import escape_controls
+from node.zone.files.zone_file import iter_lines
 from node.zone.name import Name, to_text
 from node.zone.rrset import NS, SOA, type_to_text
 from node.zone.zone import Zone, new_zone, sort_names, zone_at
@@ -240,7 +241,8 @@ def export_zone(context: ApiContext, request: Request) -> Reply:
     state = context.state()
     zone = find_zone(state, request)
     own = (own_rrset(state, zone.name, rrset) for rrset in until_cancelled(zone.iter_rrsets()))
-    return PlainTextResponse(format_zone_file((rrset for rrset in own if rrset is not None), zone.name))
+    lines = iter_lines((rrset for rrset in own if rrset is not None), zone.name)
+    return PlainTextResponse("".join(map(escape_controls, lines)))
 
 
 def find_zone(state: State, request: Request) -> Zone:

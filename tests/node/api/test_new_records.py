@@ -12,6 +12,7 @@ import pytest
 from node.config.model import Config
 from node.config.parse import Source
 from node.config.reader import load_source
+from node.config.toml import toml_value
 from node.imports.zone_backup import extract_zone
 from node.state.apply.classes import CLASS
 from node.state.backup import BackupReader
@@ -217,4 +218,21 @@ def test_export_matches_any_comment(api: Api, comment: str, is_disabled: bool) -
         api.put(f"{ZONE_PATH}/rrsets/a.example.org/{type_}", json=body).raise_for_status()
     exported = api.get("/v1/export").json()["text"]
     config = load_source(Source("dns.toml", exported, Path.cwd()), {}, None, needs_node=False)
+    assert post(api, "/v1/plan", DesiredState(config.zones, config.services)).json()["counts"]["changed"] == 0
+
+
+@pytest.mark.parametrize("path", [f"{ZONE_PATH}/file", "/api/v1/servers/localhost/zones/example.org./export"])
+def test_zone_file_has_no_control_characters(api: Api, path: str) -> None:
+    body = {"rdatas": ["192.0.2.1"], "comment": "a \x1b[2J \x00\x07\x7f\x9b"}
+    api.put(f"{ZONE_PATH}/rrsets/a.example.org/A", json=body).raise_for_status()
+    assert r"192.0.2.1 ; a \x1b[2J \x00\x07\x7f\x9b" + "\n" in api.get(path).text
+
+
+@pytest.mark.parametrize("comment", ["a \x1b[2J\n\x9b", "\x1b" * 255])
+def test_zone_file_matches_a_comment_with_control_characters(api: Api, comment: str) -> None:
+    body = {"rdatas": ["192.0.2.1"], "comment": comment}
+    api.put(f"{ZONE_PATH}/rrsets/a.example.org/A", json=body).raise_for_status()
+    records = toml_value(api.get(f"{ZONE_PATH}/file").text)
+    source = Source("dns.toml", f'[[zones]]\nname = "example.org"\nrecords = {records}\n', Path.cwd())
+    config = load_source(source, {}, None, needs_node=False)
     assert post(api, "/v1/plan", DesiredState(config.zones, config.services)).json()["counts"]["changed"] == 0

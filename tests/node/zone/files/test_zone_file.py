@@ -14,7 +14,7 @@ from node.zone.files.zone_file import (
 from node.zone.files.zone_file_entries import ENTRY_CHARACTERS_MAX
 from node.zone.name import from_labels, from_text, iter_labels, to_text
 from node.zone.rdata_text import rdata_from_text, rdata_to_text
-from node.zone.rrset import TXT, A, RRset, make_rrset, type_to_text
+from node.zone.rrset import TXT, A, make_rrset, type_to_text
 
 ORIGIN = from_text("example.com")
 SOA = "SOA ns h 1 2 3 4 60\n"
@@ -393,13 +393,10 @@ def test_dnsimple_exports_alias_as_comment(primary, other_line, has_alias):
     assert [warning.place.line for warning in parse(text, ORIGIN, 5).warnings] == ([2] if has_alias else [])
 
 
-def test_control_characters_of_a_comment_are_escaped() -> None:
-    rrset = RRset(ORIGIN, A, 60, rdatas=(bytes(4),), comments="a \x1b[2J \x00\x07\x7f\x9b")
-    assert format_zone_file([rrset], ORIGIN).endswith(r" ; a \x1b[2J \x00\x07\x7f\x9b" + "\n")
-
-
-@pytest.mark.parametrize("comment", [r"C:\build\x86\bin", r"it\xe2\x80\x99s", r"\x1b \x5c \\x1b \001 ü"])
-def test_backslashes_of_a_comment_are_read_and_written_as_they_are(comment: str) -> None:
+@pytest.mark.parametrize(
+    "comment", [r"C:\build\x86\bin", r"it\xe2\x80\x99s", r"\x1b \x5c \\x1b \001 ü", "\x1b[2J"]
+)
+def test_comment_is_read_and_written_as_it_is(comment: str) -> None:
     (rrset,) = parse(f"a A 192.0.2.1 ; {comment}", ORIGIN, 60).rrsets
     assert rrset.comments == comment
     assert format_zone_file([rrset], ORIGIN).endswith(f" ; {comment}\n")

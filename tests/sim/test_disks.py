@@ -4,6 +4,7 @@ import errno
 from copy import deepcopy
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -11,6 +12,7 @@ from raft.consensus.timeouts import ELECTION_TIMEOUT_S
 from raft.membership import MembershipChange
 from raft.proposal import Committed, NotCommitted
 from tests.sim.fault_free import NO_FAULTS, FaultFreeCluster, fault_free_cluster
+from tests.sim.network import Connection, Message
 
 
 def terms(cluster: FaultFreeCluster) -> set[int]:
@@ -79,6 +81,29 @@ def test_timeouts_are_short_again_after_an_idle_disk_has_become_fast() -> None:
         for name in cluster.names:
             assert cluster.driver(name).status.election_timeout_s < ELECTION_TIMEOUT_S + 0.05
             assert cluster.driver(name).status.sync_s == 0.0
+
+
+def test_leader_that_misses_the_end_of_a_halt_learns_it_from_the_stuck_node() -> None:
+    """The leader sends nothing to a halted node, so that node soon is stuck. That must not look like a halt."""
+    with fault_free_cluster() as cluster:
+        leader = cluster.find_leader()
+        name = cluster.followers()[0]
+        disk = cluster.machines[name].disk
+        disk.is_full = True
+        cluster.write(leader)
+        wait_for_halt(cluster, name)
+        cluster.write(leader)
+        send = cluster.network.send
+
+        def lose_pings(wire: Connection, source: str, target: str, message: Message, *, bulk: bool) -> None:
+            if (source, message["type"]) != (name, "ping"):
+                send(wire, source, target, message, bulk=bulk)
+
+        with patch.object(cluster.network, "send", lose_pings):
+            disk.is_full = False
+            cluster.wait(lambda: cluster.driver(name).status.is_stuck)
+        cluster.run_until(cluster.now_s + 1.5)
+        assert cluster.driver(name).status.applied_index == cluster.driver(leader).status.applied_index
 
 
 @pytest.mark.parametrize("fault", ["is_full", "is_broken", "is_read_only"])

@@ -135,7 +135,7 @@ def _describe_bootstrap_wait(status: RaftStatus) -> str:
 def _connection_advice(status: RaftStatus, missing: Sequence[str]) -> str:
     refusals = dict(status.refusals)
     silent = [name for name in missing if name not in refusals]
-    advice = [f"start {', '.join(silent)}"] if silent else []
+    advice = [f"start {', '.join(silent)}, or check the network and the firewall"] if silent else []
     advice += [f"no connection to {name} ({refusals[name]})" for name in missing if name in refusals]
     return "; ".join(advice)
 

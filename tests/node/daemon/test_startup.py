@@ -33,7 +33,7 @@ RESTORING = apply_entry(
             EMPTY,
             replace(STARTING, node="replica", leader=None, voters=("ns3",), peers=(AWAY,)),
             DEFAULT_TAGS,
-            "1 of 1 node must be connected, but 0 are; start ns3",
+            "1 of 1 node must be connected, but 0 are; start ns3, or check the network and the firewall",
         ),
         (
             EMPTY,
@@ -44,13 +44,16 @@ RESTORING = apply_entry(
                 refusals=(("ns3", "wrong secret"),),
             ),
             DEFAULT_TAGS,
-            "2 of 3 nodes must be connected, but 1 is; start ns2; no connection to ns3 (wrong secret)",
+            (
+                "2 of 3 nodes must be connected, but 1 is; start ns2, or check the network and the firewall; "
+                "no connection to ns3 (wrong secret)"
+            ),
         ),
         (
             EMPTY,
             replace(STARTING, node="replica", leader=None, peers=(replace(AWAY, name="ns1"), PEER, AWAY)),
             DEFAULT_TAGS,
-            "2 of 3 nodes must be connected, but 1 is; start ns1, ns3",
+            "2 of 3 nodes must be connected, but 1 is; start ns1, ns3, or check the network and the firewall",
         ),
         (SEEDED, replace(STARTING, halt=Halt(1, "Upgrade it.")), DEFAULT_TAGS, ""),
         (EMPTY, replace(STARTING, halt=Halt(1, "Upgrade it.")), DEFAULT_TAGS, "Upgrade it."),

@@ -30,6 +30,10 @@ def write(api: Api, method: str, path: str) -> str:
     return response.headers.get("Qdns-Warning", "")
 
 
+def published(api: Api) -> list[str]:
+    return list(api.cluster.state.services[from_text(DB)].published)
+
+
 @pytest.mark.parametrize("query", ["", "?dry_run=true"])
 @pytest.mark.parametrize(
     ("method", "path", "successor"),
@@ -75,3 +79,22 @@ def test_replica_is_added_beside_a_working_primary(api: Api) -> None:
 def test_other_answers_in_an_outage_get_no_such_warning(api: Api) -> None:
     make_database(api, when_down="all")
     assert "last_good" not in write(api, "PUT", f"{ENDPOINTS}/{ADDED}")
+
+
+@pytest.mark.parametrize("loss", ["added replica", "drain"])
+def test_steps_of_the_guide_give_the_name_back_until_a_promotion(api: Api, loss: str) -> None:
+    make_database(api)
+    if loss == "drain":
+        write(api, "PUT", f"{ENDPOINTS}/{PRIMARY}/drain")
+        api.call("DELETE", f"{ENDPOINTS}/{PRIMARY}/drain").raise_for_status()
+    else:
+        write(api, "PUT", f"{ENDPOINTS}/{ADDED}")
+        api.cluster.vote(ADDED, False, fqdn=from_text(DB))
+    assert published(api) != [PRIMARY]
+
+    api.put(f"/v1/services/{DB}/failover", json={"to": PRIMARY}).raise_for_status()
+    api.call("DELETE", f"/v1/services/{DB}/failover").raise_for_status()
+    assert published(api) == [PRIMARY]
+
+    api.cluster.vote(REPLICA, True, fqdn=from_text(DB))
+    assert published(api) == [REPLICA]

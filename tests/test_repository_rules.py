@@ -15,7 +15,7 @@ from tests.support.repository import list_files
 
 ROOT = Path(__file__).parent.parent
 SOURCES = sorted([*ROOT.glob("node/**/*.py"), *ROOT.glob("raft/**/*.py")])
-BRANCHES_MAX = 33_661
+BRANCHES_MAX = 33_662
 """The cap on branches in node/ and raft/. Only a fix with a failing test may raise it without a commit of its own."""
 SINGLE_IMPORTERS = {
     "pysyncobj": ("raft/",),

@@ -172,6 +172,31 @@ def test_node_that_is_behind_alerts_only_about_itself(
     assert watched.received == [("problem.started", "node_behind ns1")]
 
 
+def test_lost_quorum_is_not_sent_while_another_node_tells_of_a_majority(cluster: FakeCluster) -> None:
+    """With a small MTU, pings arrive but no status does. So this node does not wait for those with a quorum."""
+    cluster.replica = replace(
+        cluster.replica, role="follower", leader=None, has_quorum=False, hears_of_majority=True
+    )
+    watched = Watched(cluster)
+    watched.answers = {}
+    watched.run()
+    assert ("quorum.lost", "cluster") not in watched.received
+
+    cluster.replica = replace(cluster.replica, hears_of_majority=False)
+    watched.run(1)
+    assert ("quorum.lost", "cluster") in watched.received
+
+
+def test_old_news_of_a_hanging_raft_thread_holds_back_no_lost_quorum(cluster: FakeCluster) -> None:
+    cluster.replica = replace(
+        cluster.replica, role="follower", leader=None, has_quorum=False, hears_of_majority=True
+    )
+    watched = Watched(cluster, cluster__blocked_s=lambda: 600.0)
+    watched.answers = {}
+    watched.run()
+    assert ("quorum.lost", "cluster") in watched.received
+
+
 def test_removed_node_reports_only_its_removal(cluster: FakeCluster) -> None:
     peers_apart = tuple(replace(peer, connected=False) for peer in cluster.replica.peers)
     cluster.replica = replace(

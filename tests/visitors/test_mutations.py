@@ -66,8 +66,8 @@ def _allow(words: str) -> Callable[..., Any]:
     return lambda original, *arguments: [worse for worse in original(*arguments) if words not in worse.detail]
 
 
-def _share_verdict_of_name(original, draft, stored, name, addresses, states, sites):
-    original(draft, stored, name, addresses, states, sites)
+def _share_verdict_of_name(original, draft, stored, name, addresses, states, sites, **options):
+    original(draft, stored, name, addresses, states, sites, **options)
     for address in addresses if states[name].verdict == "up" else ():
         if not states[address.key].is_new:
             states[address.key] = replace(states[address.key], verdict="up")
@@ -94,7 +94,8 @@ def _ignore_hold_of_ipv4(original, service, eligible):
 
 
 def _forget_outage(original, before, *arguments, **options):
-    return original(replace(before, is_down=False), *arguments, **options)
+    # A deleted pool is distrusted anyway, which would hide the forgotten outage from visitors.
+    return original(replace(before, is_down=False, unresolved_ms=0), *arguments, **options)
 
 
 def _trust_no_pool(original, *arguments, **options):
@@ -186,7 +187,7 @@ MUTATIONS = {
     "new address": Mutation(
         host_addresses,
         "_current_row",
-        lambda original, *arguments, **_: original(*arguments, is_new=False),
+        lambda original, *arguments, **options: original(*arguments, **(options | {"is_new": False})),
         "is new",
         0,
     ),

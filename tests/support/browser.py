@@ -13,6 +13,7 @@ import pytest
 from node.api.server import ApiServer
 from tests.support.api.fake_cluster import FakeCluster
 from tests.support.api.server import serve
+from tests.support.wait import wait_until
 
 CHROMIUM = shutil.which("chromium-headless-shell")
 AXE = Path(__file__).parents[2] / ".ci" / "axe" / "axe.min.js"
@@ -53,6 +54,18 @@ def settle(page: Any) -> None:
     """Wait until a page has the response to a click, and takes the next gesture."""
     page.locator("html:not([data-writing]) body:not([aria-busy])").wait_for(state="attached")
     page.wait_for_load_state()
+
+
+def box_of(target: Any) -> dict[str, float]:
+    """Return the place and size of a locator. A live update can replace its element while it is measured."""
+    boxes = []
+
+    def measure() -> object:
+        boxes.append(target.bounding_box())
+        return boxes[-1]
+
+    wait_until(measure, "the element is visible", timeout_s=10.0)
+    return dict(boxes[-1])
 
 
 def tab_to(page: Any, target: Any) -> None:

@@ -11,7 +11,7 @@ from node.zone.name import from_text
 from tests.support.api.fake_cluster import WWW, Api
 from tests.support.api.form_table import FORMS, KEY, NEW_PASSWORD, put
 from tests.support.api.users import PASSWORD
-from tests.support.browser import BROWSER_MARKS, page_defects, settle
+from tests.support.browser import BROWSER_MARKS, box_of, page_defects, settle
 from tests.support.form_user import FormUser, form_user
 
 pytestmark = BROWSER_MARKS
@@ -214,7 +214,7 @@ def test_second_tap_or_key_does_not_end_a_drain(gesture: str) -> None:
         page.clock.pause_at(page.evaluate("Date.now()") / 1000 + 600)  # so that both halves are in time
         button = user.control(case.button)
         button.focus()
-        box = button.bounding_box()
+        box = box_of(button)
         for _ in range(2):
             if gesture == "tap":
                 page.touchscreen.tap(box["x"] + box["width"] / 2, box["y"] + box["height"] / 2)

@@ -17,7 +17,7 @@ from tests.support.api.fake_cluster import SEED, WWW, Api, FakeCluster
 from tests.support.api.forms import SERVICE
 from tests.support.api.tokens import ADMIN, digest_of
 from tests.support.api_context import returning
-from tests.support.browser import BROWSER_MARKS, page_defects, page_of, run_in_thread, tab_to
+from tests.support.browser import BROWSER_MARKS, box_of, page_defects, page_of, run_in_thread, tab_to
 
 pytestmark = BROWSER_MARKS
 PHONE = {"width": 390, "height": 750}
@@ -289,8 +289,8 @@ def test_drain_has_a_large_target_away_from_details_on_a_phone(cluster: FakeClus
     def work(server: ApiServer) -> None:
         with page_of(server, [], viewport=PHONE) as page:
             page.goto(SERVICE)
-            drain = page.get_by_role("button", name=f"Drain {FAILED}").bounding_box()
-            details = page.get_by_role("link", name=f"Details of {FAILED}").bounding_box()
+            drain = box_of(page.get_by_role("button", name=f"Drain {FAILED}"))
+            details = box_of(page.get_by_role("link", name=f"Details of {FAILED}"))
             assert min(drain["width"], drain["height"]) >= 44
             assert details["x"] - (drain["x"] + drain["width"]) >= 24
 

@@ -16,4 +16,4 @@ configMapGenerator:
 images:
   - name: quorumdns
     newName: registry.example.com/quorumdns
-    newTag: 1.0.0rc13
+    newTag: 1.0.0rc14

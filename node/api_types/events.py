@@ -95,3 +95,6 @@ class AuditEntryRow(Struct):
     changes: list[PlanChange]
     can_undo: bool
     before_restore: Annotated[bool, doc("it came from a backup, so a later change may have the same index")]
+    is_partial: Annotated[bool, doc("`name` left out changes of other names, which an undo reverts too")] = (
+        False
+    )

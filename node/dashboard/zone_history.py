@@ -15,7 +15,8 @@ from node.api_types.times import format_time
 from node.dashboard.layout import page
 from node.dashboard.sentences import event_summaries
 from node.dashboard.undo_offers import offers_undo
-from node.dashboard.zones import AUDIT_ENTRIES_READ, may_read_entry, render_zone_page, zones_of_entry
+from node.dashboard.zones import AUDIT_ENTRIES_READ, may_read_entry, render_zone_page
+from node.state.changes.audit_filter import select_part, zones_of_entry
 from node.state.changes.audit_log import iter_newest
 from node.state.changes.plan_difference import Definition, PlanDifference
 from node.state.changes.undo import find_differences
@@ -24,7 +25,7 @@ from node.state.texts.sentences import CHANGES_BYTES_MAX
 from node.util.cancellation import raise_if_cancelled
 from node.util.field_types import write_seconds
 from node.util.shell import quote_word
-from node.zone.name import Name, format_name, is_within, relative_text, to_text
+from node.zone.name import Name, format_name, relative_text, to_text
 from node.zone.rrset import RRset, type_to_text
 
 ENTRIES_SHOWN = 25
@@ -71,13 +72,11 @@ def _history_page(context: ApiContext, request: Request) -> Response:
 
 
 def _entry_row(entry: AuditEntry, apex: Name, identity: Identity, *, can_undo: bool) -> Row:
-    differences = find_differences(entry, raise_if_cancelled) if len(entry.changes) <= CHANGES_BYTES_MAX else ()
-    lines: list[tuple[str, str]] = []
-    for difference in differences:
-        if not _is_about_other_zone(difference, apex):
-            lines += _difference_lines(difference, apex, identity)
+    part = select_part(entry, apex) or entry
+    differences = find_differences(part, raise_if_cancelled) if len(part.changes) <= CHANGES_BYTES_MAX else ()
+    lines = [line for difference in differences for line in _difference_lines(difference, apex, identity)]
     if not lines:
-        lines = [("changed", summary) for summary in event_summaries(entry)]
+        lines = [("changed", summary) for summary in event_summaries(part)]
     return {
         "index": entry.index,
         "at": format_time(entry.at_ms),
@@ -88,13 +87,6 @@ def _entry_row(entry: AuditEntry, apex: Name, identity: Identity, *, can_undo: b
         "can_undo": can_undo,
         "other_zones": len(set(zones_of_entry(entry)) - {to_text(apex)}),
     }
-
-
-def _is_about_other_zone(difference: PlanDifference, apex: Name) -> bool:
-    if difference.kind == "zone":
-        return difference.name.removesuffix(".") != format_name(apex).removesuffix(".")
-    rrset = difference.after or difference.before
-    return isinstance(rrset, RRset) and not is_within(rrset.name, apex)
 
 
 def _difference_lines(difference: PlanDifference, apex: Name, identity: Identity) -> list[tuple[str, str]]:

@@ -19,6 +19,7 @@ from node.dashboard.badges import parent_badges, signing_badges, source_badges
 from node.dashboard.layout import page, render_page, url_part
 from node.dashboard.paging import read_page
 from node.monitoring.delegations import delegation_status
+from node.state.changes.audit_filter import zones_of_entry
 from node.state.changes.audit_log import iter_newest
 from node.state.model.token_scopes import Need, allows, includes_in_zone
 from node.state.name_servers import is_internal
@@ -94,13 +95,6 @@ def _last_changes(state: State, names: Collection[Name]) -> dict[Name, AuditEntr
             if zone_text in wanted and may_read_entry(state, entry):
                 changes[wanted.pop(zone_text)] = entry
     return changes
-
-
-def zones_of_entry(entry: AuditEntry) -> Collection[str]:
-    """Return the zones that an entry changed, with final dots."""
-    return entry.zones or [
-        event.subject for event in entry.events if event.kind.startswith(("zone.", "dnssec."))
-    ]
 
 
 def may_read_entry(state: State, entry: AuditEntry) -> bool:

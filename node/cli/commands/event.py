@@ -243,6 +243,8 @@ def _write_audit(out: Printer, entries: list[AuditEntryRow]) -> None:
             out.line(f"  {text}")
         if len(lines) > _AUDIT_LINES_MAX:
             out.line(f"  and {len(lines) - _AUDIT_LINES_MAX} more")
+        if entry.is_partial:
+            out.line("  (this also changed other names)")
 
 
 def _audit_lines(entry: AuditEntryRow) -> list[str]:
@@ -257,10 +259,15 @@ def _audit_columns() -> tuple[Column[AuditEntryRow], ...]:
         field_column("INDEX", lambda row: row.index),
         Column("WHO", lambda row: row.actor),
         Column("WHY", lambda row: row.reason),
-        Column("KIND", lambda row: " ".join(dict.fromkeys(event_.kind for event_ in row.events))),
+        Column("KIND", _kinds_of),
         Column("CHANGE", lambda row: "; ".join(_audit_lines(row))),
         Column("NOTE", lambda row: "before the restore" if row.before_restore else ""),
     )
+
+
+def _kinds_of(entry: AuditEntryRow) -> str:
+    # An entry keeps only its first events, and --name may select none of them.
+    return " ".join(dict.fromkeys(row.kind for row in entry.events)) or entry.request.kind
 
 
 def _params(**params: str | int | None) -> dict[str, str]:

@@ -226,3 +226,58 @@ def test_undo_of_a_serial_policy_leaves_the_primary_in_the_soa(api: Api) -> None
     put(api, soa, rdatas=["hidden.example.net. host.example.org. 1 3600 600 604800 60"])
     undo(api, index)
     assert api.get(soa).json()["rdatas"][0].split()[0] == "hidden.example.net."
+
+
+# --- one change of many zones -----------------------------------------------------------------------
+
+
+@pytest.fixture(name="many")
+def _many(api: Api) -> Api:
+    """Return the API after one change of more zones than an entry has events."""
+    for number in range(10, 40):
+        put(api, f"/v1/zones/c{number}.shop.test", nameservers=["ns1.example.net"])
+    change = {"zones": ["*.shop.test"], "action": "set", "name": "mail", "type": "A", "rdatas": ["192.0.2.25"]}
+    assert api.call("POST", "/v1/rrsets", json=change).status_code == 200
+    return api
+
+
+@pytest.mark.parametrize("name", ["c10.shop.test", "mail.c10.shop.test", "c39.shop.test", "mail.c39.shop.test"])
+def test_a_name_selects_its_own_lines(many: Api, name: str) -> None:
+    zone = name.removeprefix("mail.")
+    entry = audited(many, f"?name={name}")[0]
+    assert [change["name"] for change in entry["changes"]] == [f"mail.{zone} A"]
+    assert {event["subject"] for event in entry["events"]} <= {f"{zone}."}
+    assert entry["is_partial"]
+
+
+@pytest.mark.parametrize("query", ["", "?name=shop.test"])
+def test_an_entry_is_whole_unless_the_name_leaves_something_out(many: Api, query: str) -> None:
+    entry = audited(many, query)[0]
+    assert len(entry["changes"]) == 30
+    assert not entry["is_partial"]
+
+
+def test_a_name_selects_its_service_and_its_override(api: Api) -> None:
+    for name in ("a", "b"):
+        put(api, f"/v1/services/{name}.example.org", endpoints=["192.0.2.8", "192.0.2.9"], healthcheck="none")
+    drain = api.call("POST", "/v1/overrides", json={"endpoints": ["192.0.2.9"], "action": "drain"})
+    assert drain.status_code == 200, drain.text
+    entries = audited(api, "?name=b.example.org")
+    assert [[change["name"] for change in entry["changes"]] for entry in entries] == [
+        ["b.example.org/192.0.2.9"],
+        ["b.example.org"],
+    ]
+
+
+@pytest.mark.parametrize(
+    ("path", "line", "note"),
+    [
+        ("/audit?name=c39.shop.test", "mail.c39.shop.test A", "This also changed other names."),
+        ("/zones/c39.shop.test/history", "A 192.0.2.25", "This also changed 29 other zones."),
+    ],
+)
+def test_pages_of_a_zone_show_its_own_lines(many: Api, path: str, line: str, note: str) -> None:
+    shown = text(many.get(path).text)
+    assert line in shown
+    assert note in shown
+    assert "c11.shop.test A" not in shown

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Literal
 
 from node.config.toml import Index, Path, TextSpan
+from node.health.check import is_secret_header
 
 CLOSEST_RATIO = 0.6
 EXCERPT_CHARS_MAX = 160
@@ -24,6 +25,10 @@ _QUOTED_SECRET = re.compile(
 """A whole string, with the spaces, commas and other quotes that a password can have."""
 
 _TEXT = re.compile(r"""(["'])(?!(?:env|file|credential):)([^"']+)""")
+_ASSIGNMENT = re.compile(
+    r"""(\s*["']?([\w-]+)["']?\s*[=:]\s*+["']?+)(?!(?:env|file|credential):|[\[{])(.*)""", re.DOTALL
+)
+"""A line with a key and a text that is no reference to a secret."""
 _SECRET_TABLES = ("api", "checks", "cluster", "notify", "push", "tsig")
 """Tables in which the value of a misspelt key can be a secret."""
 _USER = re.compile(r"""(://)([^/@\s"']+)@""")
@@ -171,6 +176,10 @@ def _masked(line: str, diagnostic: Diagnostic) -> str:
     is_misspelt = diagnostic.code == "unknown-key" and diagnostic.path[0] in _SECRET_TABLES
     is_webhook = diagnostic.path[:1] == ("notify",) and diagnostic.path[-1] == "url"
     is_credential = diagnostic.path[:2] == ("checks", "credentials") and diagnostic.path[-1] in ("user", "key")
+    # Below a table [...headers], a line has only a name and a value. A syntax error has no path that would tell.
+    assignment = _ASSIGNMENT.fullmatch(line)
+    if assignment and ("headers" in diagnostic.path[:-1] or (not diagnostic.path and is_secret_header(assignment[2]))):
+        return assignment[1] + "*" * len(assignment[3])
     line = _QUOTED_SECRET.sub(lambda match: match[1] + "*" * len(match[3]), line)
     # In these lines the key does not tell whether a value is secret, so all quoted texts are masked.
     if is_misspelt or is_webhook or is_credential or "headers" in line:

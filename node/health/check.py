@@ -24,6 +24,11 @@ from node.zone.rrset import BadRdata, type_from_text, type_to_text
 
 _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 """A method or a header's name (RFC 9110 section 5.6.2)."""
+_SECRET_HEADER = re.compile(
+    r"auth(?!or(?!i[sz]))|cookie|credential|jwt|passw|secret|session|signature|token"
+    r"|(?<!websocket-)(?<!idempotency-)(?<!cache-)(?<!surrogate-)key(?![a-z])"
+)
+"""Words in the names of headers that usually hold a secret. ``X-Author`` and ``Sec-WebSocket-Key`` hold none."""
 _HOST = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._*-]+)(:[0-9]{1,5})?|[0-9A-Fa-f:.]+")
 """A name or an address, perhaps with a port."""
 ENDPOINT_HOST = "{}"
@@ -703,6 +708,16 @@ def with_options(check: Check, options: Mapping[str, Any]) -> Check:
     return changed
 
 
+def is_header_name(text: str) -> bool:
+    """Return whether a text can be the name of an HTTP header."""
+    return _TOKEN.fullmatch(text) is not None
+
+
+def is_secret_header(name: str) -> bool:
+    """Return whether a header usually holds a secret, as ``Authorization``, ``Cookie`` and ``X-Api-Key`` do."""
+    return _SECRET_HEADER.search(name.lower()) is not None
+
+
 class CredentialScope(NamedTuple):
     """Which checks can use a table ``[checks.credentials.NAME]``."""
 
@@ -711,8 +726,8 @@ class CredentialScope(NamedTuple):
 
     Without them, anybody who may create a service could send a password to their own server.
     """
-    has_authorization: bool
-    """Whether there is a password or a token."""
+    header_names: tuple[str, ...]
+    """The headers that they set; ``Authorization`` for a password or a token."""
     has_certificate: bool
 
     def problem(self, check: Check, fqdn: Name) -> str | None:
@@ -724,11 +739,13 @@ class CredentialScope(NamedTuple):
         if not any(fnmatchcase(comparable, pattern) for pattern in self.services):
             return f"{subject} are not for {service}; add it to their services"
         if not self.has_certificate and check.kind not in ("http", "https"):
-            return f"{subject} have no client certificate, and a {check.kind} check sends no password or token"
-        if not self.has_authorization and check.kind == "http" and not check.follow_redirects:
+            return f"{subject} have no client certificate, and a {check.kind} check sends no password, token or header"
+        if not self.header_names and check.kind == "http" and not check.follow_redirects:
             return f"{subject} have only a client certificate, which needs https://"
-        if self.has_authorization and any(name.lower() == "authorization" for name, _ in check.headers):
-            return f"{subject} set the header Authorization; remove it from the check"
+        own_names = {name.lower() for name, _ in check.headers}
+        for name in self.header_names:
+            if name.lower() in own_names:
+                return f"{subject} set the header {name}; remove it from the check"
         return None
 
 

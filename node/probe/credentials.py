@@ -34,8 +34,8 @@ class ClientCertificate(NamedTuple):
 class CheckCredentials:
     """The secrets for one check."""
 
-    authorization: str = field(default="", repr=False)
-    """Value of the Authorization header; empty for none."""
+    headers: tuple[tuple[str, str], ...] = field(default=(), repr=False)
+    """Name and value of each HTTP header."""
     certificate: ClientCertificate | None = None
 
 

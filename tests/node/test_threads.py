@@ -111,7 +111,7 @@ def test_checks_keep_their_credentials_while_the_file_hangs(monkeypatch: pytest.
     def read() -> CheckCredentials:
         if clock[0]:
             release.wait(30)
-        return CheckCredentials(f"Bearer {clock[0]:g}")
+        return CheckCredentials((("Authorization", f"Bearer {clock[0]:g}"),))
 
     store = CredentialStore({"shop": CredentialSource(Mock(problem=lambda *_: None), read)}, lambda: clock[0])
 
@@ -120,7 +120,7 @@ def test_checks_keep_their_credentials_while_the_file_hangs(monkeypatch: pytest.
             monkeypatch.setattr("node.probe.credentials._READ_S", 0.01 if clock[0] else 30.0)
             await store.refresh("shop")
             assert (
-                store.find(Check("http", 80, credentials="shop"), from_text("a.test")).authorization
+                store.find(Check("http", 80, credentials="shop"), from_text("a.test")).headers[0][1]
                 == "Bearer 0"
             )
 

@@ -75,9 +75,9 @@ def _key_options(*, is_change: bool = False) -> list[click.Option]:
 @click.argument("name")
 @write_options
 def create_tsig(session: Session, name: str, secret_file: Path | None, **options: Any) -> None:
-    """Create a TSIG key and print it.
+    """Create a TSIG key.
 
-    The output is a key clause, which BIND, dig -k and nsupdate -k read. The secret cannot be shown again.
+    A new secret is printed once, as a key clause for BIND, dig -k and nsupdate -k. A given one is never printed.
     """
     body = given_keys(options)
     if secret_file is not None:
@@ -87,10 +87,13 @@ def create_tsig(session: Session, name: str, secret_file: Path | None, **options
         # The secret is as long as the digest, as RFC 8945 section 6 recommends.
         digest_bytes = hashlib.new(algorithm.removeprefix("hmac-")).digest_size
         body["secret"] = base64.b64encode(secrets.token_bytes(digest_bytes)).decode()
-    secret = body["secret"]
     name = try_encode_labels(name)  # the programs that read the printed key do not convert its name
     hint = f"qdns tsig delete {quote_word(name)}   or choose another name"
     reply = create(session, TSIG_KEY, name, body, hint=hint)
+    if secret_file is not None:
+        session.out.result({"name": name, "algorithm": algorithm, **reply}, f"TSIG key {name} created")
+        return
+    secret = body["secret"]
     if not session.out.is_for_people:
         session.out.document({"name": name, "algorithm": algorithm, "secret": secret, **reply})
         return

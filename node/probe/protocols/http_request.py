@@ -30,8 +30,8 @@ class HttpRequest(NamedTuple):
     check: Check
     host: str
     """Name for the Host header and TLS, perhaps with a port."""
-    authorization: str = ""
-    """Value of the Authorization header, from this node's credentials."""
+    secret_headers: tuple[tuple[str, str], ...] = ()
+    """The headers from this node's credentials."""
     needs_listed_name: bool = False
     """A redirect has led to this name, so the response counts only if the endpoint's certificate lists it."""
 
@@ -40,19 +40,18 @@ class HttpRequest(NamedTuple):
 
 
 def encode_request(request: HttpRequest) -> bytes:
-    """Return the bytes to send; the check's headers replace the default ones."""
+    """Return the bytes to send; the headers of the check and its credentials replace the default ones."""
     check = request.check
-    custom_names = {name.lower() for name, _ in check.headers}
+    custom = (*request.secret_headers, *check.headers)
+    custom_names = {name.lower() for name, _ in custom}
     method = check.method.upper()
     body = check.body.encode()
     fields = [("Host", authority(request.host, check.port, _PORTS[check.kind])), *_DEFAULT_FIELDS]
-    if request.authorization:
-        fields.append(("Authorization", request.authorization))
     if (body or method in _WITH_CONTENT) and "transfer-encoding" not in custom_names:
         fields.append(("Content-Length", str(len(body))))  # RFC 9110 section 8.6; some answer 411 without it
     lines = [f"{method} {quote(check.path, safe=_PRINTABLE)} HTTP/1.1"]
     lines += [f"{name}: {value}" for name, value in fields if name.lower() not in custom_names]
-    lines += [f"{name}: {value}" for name, value in check.headers]
+    lines += [f"{name}: {value}" for name, value in custom]
     if "connection" not in custom_names:
         lines.append("Connection: close")
     return "\r\n".join([*lines, "", ""]).encode() + body
@@ -95,7 +94,7 @@ def follow_redirect(request: HttpRequest, status: int, location: str, address: s
         return request._replace(check=_with_origin(check, target), host=name)
 
     check = _with_origin(_without_secrets(check, "port"), target)
-    return request._replace(check=check, host=name, authorization="")
+    return request._replace(check=check, host=name, secret_headers=())
 
 
 def _resolve_location(request: HttpRequest, location: str) -> tuple[SplitResult, SplitResult]:

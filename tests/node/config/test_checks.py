@@ -124,6 +124,7 @@ def test_settings_of_prober() -> None:
 
 CREDENTIALS = '[checks.credentials.shop]\nservices = "*.example.com"\n'
 PASSWORD = 'user = "me"\npassword = "file:{node}.password"\n'
+HEADERS_TABLE = "[checks.credentials.shop.headers]\n"
 WITH_CREDENTIALS = '{ url = "http://{}/", credentials = "shop" }'
 
 
@@ -134,7 +135,27 @@ def test_credentials_reach_the_prober(tmp_path: Path) -> None:
     config = accepted(service(WITH_CREDENTIALS, f'{CREDENTIALS}user = "me"\npassword = "file:{secret}"\n'))
     assert config.services[0].check == Check("http", 80, credentials="shop")
     source = credential_sources(config.checks.credentials, {})["shop"]
-    assert source.read().authorization == "Basic bWU6aHVudGVyMg=="
+    assert source.read().headers == (("Authorization", "Basic bWU6aHVudGVyMg=="),)
+
+
+def test_credentials_carry_any_header() -> None:
+    table = 'token = "env:TOKEN"\nheaders = { Cookie = "env:COOKIE" }\n'
+    config = accepted(service(WITH_CREDENTIALS, CREDENTIALS + table))
+    source = credential_sources(config.checks.credentials, {"TOKEN": "t", "COOKIE": "a=1; b=2"})["shop"]
+    assert source.read().headers == (("Authorization", "Bearer t"), ("Cookie", "a=1; b=2"))
+
+
+def test_a_header_of_credentials_is_one_line() -> None:
+    config = accepted(service(WITH_CREDENTIALS, CREDENTIALS + 'headers = { Cookie = "env:COOKIE" }\n'))
+    source = credential_sources(config.checks.credentials, {"COOKIE": "hunter2\r\nHost: other"})["shop"]
+    with pytest.raises(OSError, match="one line") as refused:
+        source.read()
+    assert "hunter2" not in str(refused.value)
+
+
+def test_the_file_of_a_header_belongs_to_the_node() -> None:
+    config = accepted(service(WITH_CREDENTIALS, CREDENTIALS + 'headers = { Cookie = "file:{node}.cookie" }\n'))
+    assert config.checks.credentials["shop"].headers["Cookie"].path() == config.base / f"{config.node.name}.cookie"
 
 
 def test_paths_of_credentials_belong_to_the_node() -> None:
@@ -148,7 +169,19 @@ def test_paths_of_credentials_belong_to_the_node() -> None:
     ("check", "more", "message"),
     [
         (WITH_CREDENTIALS, "", 'there are no credentials "shop"'),
-        (WITH_CREDENTIALS, CREDENTIALS, "set user and password, or token, or cert and key"),
+        (WITH_CREDENTIALS, CREDENTIALS, "set user and password, or token, or headers, or cert and key"),
+        (WITH_CREDENTIALS, CREDENTIALS + 'headers = { X-Api-Key = "hunter2" }', "secrets are not allowed"),
+        (WITH_CREDENTIALS, f'{CREDENTIALS}{HEADERS_TABLE}X-Pass = "hunter2"', "secrets are not allowed"),
+        (WITH_CREDENTIALS, f"{CREDENTIALS}{HEADERS_TABLE}X-Api-Key = hunter2", "X-Api-Key = *******"),
+        (WITH_CREDENTIALS, f"{CREDENTIALS}{HEADERS_TABLE}Cookie: id=hunter2", "Cookie: ***"),
+        (WITH_CREDENTIALS, CREDENTIALS + 'headers = { "A B" = "env:A" }', "a name is not valid"),
+        (WITH_CREDENTIALS, CREDENTIALS + 'headers = { Host = "env:A" }', "belongs to the check"),
+        (WITH_CREDENTIALS, CREDENTIALS + PASSWORD + 'headers = { authorization = "env:A" }', "is set twice"),
+        (
+            '{ url = "http://{}/", credentials = "shop", headers = { cookie = "hunter2" } }',
+            CREDENTIALS + 'headers = { Cookie = "env:A" }',
+            "set the header Cookie; remove it from the check",
+        ),
         (WITH_CREDENTIALS, CREDENTIALS + 'token = "hunter2"', "secrets are not allowed"),
         (WITH_CREDENTIALS, CREDENTIALS + 'pasword = "hunter2"', 'did you mean "password"'),
         (WITH_CREDENTIALS, CREDENTIALS.replace("com", "org") + PASSWORD, "are not for www.example.com"),

@@ -195,9 +195,8 @@ def test_parts_count_as_single_checks() -> None:
     ],
 )
 def test_credentials_need_a_check_that_can_send_them(secret: str, check: Check, is_usable: bool) -> None:
-    scope = CredentialScope(
-        ("*",), has_authorization=secret == "password", has_certificate=secret == "certificate"
-    )
+    header_names = ("Authorization",) if secret == "password" else ()
+    scope = CredentialScope(("*",), header_names, has_certificate=secret == "certificate")
     assert (scope.problem(check, from_text("www.example.org")) is None) == is_usable
 
 

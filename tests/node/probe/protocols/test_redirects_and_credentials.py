@@ -92,7 +92,7 @@ def test_wildcard_certificate_does_not_show_that_the_endpoint_has_a_name(authori
 
 def test_another_name_on_the_same_port_gets_no_secrets():
     check = Check("https", 443, **SECRETS)
-    request = HttpRequest(check, "example.test", "Bearer t0ken")
+    request = HttpRequest(check, "example.test", (("Authorization", "Bearer t0ken"),))
     redirected = follow_redirect(request, 301, "https://www.example.test/", "192.0.2.1")
     assert redirected == HttpRequest(Check("https", 443), "www.example.test")
 

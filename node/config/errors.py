@@ -178,7 +178,9 @@ def _masked(line: str, diagnostic: Diagnostic) -> str:
     is_credential = diagnostic.path[:2] == ("checks", "credentials") and diagnostic.path[-1] in ("user", "key")
     # Below a table [...headers], a line has only a name and a value. A syntax error has no path that would tell.
     assignment = _ASSIGNMENT.fullmatch(line)
-    if assignment and ("headers" in diagnostic.path[:-1] or (not diagnostic.path and is_secret_header(assignment[2]))):
+    if assignment and (
+        "headers" in diagnostic.path[:-1] or (not diagnostic.path and is_secret_header(assignment[2]))
+    ):
         return assignment[1] + "*" * len(assignment[3])
     line = _QUOTED_SECRET.sub(lambda match: match[1] + "*" * len(match[3]), line)
     # In these lines the key does not tell whether a value is secret, so all quoted texts are masked.

@@ -14,7 +14,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from node.util.field_types import Duration, Word, parse_whole_seconds
+from node.util.field_types import WORD, Duration, Word, parse_whole_seconds
 from node.util.fields import HIDDEN, BadSpecKey, Inline, Key, Spec, Typed, find_problem, keys_of
 from node.util.text import is_whole_number, pluralize
 from node.util.validation import Require, Text
@@ -104,6 +104,7 @@ _RANGE_END = re.compile(r"-(?:(\\[uUN])|\\?([^\x00-\xff]))")
 """What may end a range beyond Latin-1 in a regular expression: an escape, or the character itself."""
 _WIDEST_RANGE = 0xFFFF
 _WIDE_RANGES_MAX = 8
+_NOT_A_CREDENTIALS_NAME = "credentials is the name of a table [checks.credentials.NAME], not the secret itself"
 _COMMAND = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 EXAMPLES = 'write it like "http://{}:80/health" or "tcp://{}:5432"'
 
@@ -168,6 +169,11 @@ def hide_path(text: str, kind: str = "tcp") -> str:
     except BadCheck:
         return HIDDEN
     return text if is_public_path(check.path) else describe_check(check)
+
+
+def _require_credentials_name(text: str) -> None:
+    if not WORD.fullmatch(text):  # unlike ``Word``, this does not repeat the text
+        raise ValueError(_NOT_A_CREDENTIALS_NAME)
 
 
 StatusRange = Annotated[tuple[int, int], Text(_read_status, _write_status, int | str)]
@@ -357,7 +363,8 @@ class Check(Spec, frozen=True):
         ),
     ] = True
     credentials: Annotated[
-        Word,
+        str,
+        Require(_require_credentials_name),
         Typed("NAME"),
         Key(
             "name of a table in `[checks.credentials]`",
@@ -808,9 +815,10 @@ def _request_problem(check: Check) -> str | None:
         return "the check's path must begin with / and cannot contain #"
     if check.host not in ("", ENDPOINT_HOST) and not _HOST.fullmatch(check.host):
         return f'"{check.host}" is not a host; write it like "www.example.org" or "www.example.org:8080"'
-    for token in (check.method, *(name for name, _ in check.headers)):
-        if not _TOKEN.fullmatch(token):
-            return f'"{token}" cannot be the method or the name of a header'
+    if not _TOKEN.fullmatch(check.method):
+        return f'"{check.method}" cannot be the method'
+    if not all(is_header_name(name) for name, _ in check.headers):  # such a name may include its secret value
+        return "the name of a header can have only letters, digits and signs such as - and _"
     return None
 
 
@@ -828,7 +836,7 @@ def _kind_problem(check: Check) -> str | None:
     if len(check.body.encode("utf-8", "replace")) > REQUEST_BODY_BYTES_MAX:
         return f"the check's body can have at most {REQUEST_BODY_BYTES_MAX // 1024} KiB"
     if check.credentials and not _COMMAND.fullmatch(check.credentials):
-        return "credentials is the name of a table [checks.credentials.NAME], not the secret itself"
+        return _NOT_A_CREDENTIALS_NAME
     if any(not 0 <= rcode <= 15 for rcode in check.expect_rcodes):
         return "an rcode must be between 0 and 15"
     return None

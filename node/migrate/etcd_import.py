@@ -16,7 +16,7 @@ from node.cli.session import Session
 from node.cli.zone_files import ZONE_FILE_TYPE, import_text, read_text
 from node.util.http_client import HttpError, Limits, fetch
 from node.util.shell import quote_word
-from node.util.text import format_seconds
+from node.util.text import format_seconds, hide_url_passwords
 from node.zone.files.helix import BadKeyOrValue, EtcdKey, key_text, parse_key, parse_value, srv_order_problem
 from node.zone.files.zone_file import format_zone_file, parse
 from node.zone.name import Name, from_text, iter_ancestors, to_text
@@ -165,7 +165,7 @@ def import_tree(session: Session, source: str, zone: str | None) -> None:
         text = _merge_zone(session.client, apex, rrsets, is_new=apex not in existing)
         try:
             name = to_text(apex).removesuffix(".") or "."
-            import_text(session, name, Path(source), text)
+            import_text(session, name, Path(hide_url_passwords(source)), text)
         except click.exceptions.Exit as ended:
             is_different = is_different or ended.exit_code == ExitCode.DIFFERENT
 

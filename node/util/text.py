@@ -17,6 +17,8 @@ _UNPRINTABLE = re.compile(
 _NEEDS_ESCAPE = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]|\r(?!\n)")
 _UNSAFE_IN_JSON = re.compile(r"[\x7f-\x9f\ud800-\udfff]")
 """Control characters that JSON does not escape, and surrogates, which stand for bytes that are not UTF-8."""
+_URL_USER = re.compile(r"://(?!\*+@)[^/\s]+@")
+"""The user and password of a URL, unless stars have replaced them, below which an error may have its carets."""
 
 
 def pluralize(count: int, one: str, many: str = "") -> str:
@@ -184,3 +186,8 @@ def _has_in_order(pieces: list[str], text: str) -> bool:
             return False
         place = start + len(piece)
     return True
+
+
+def hide_url_passwords(text: str) -> str:
+    """Replace the user and password of each URL in a message. The user alone may be a token."""
+    return _URL_USER.sub("://(hidden)@", text)

@@ -226,11 +226,17 @@ def put_check(api: Api, headers: dict[str, str], query: str = "") -> httpx.Respo
     return api.put(f"/v1/services/web.example.org{query}", json=body)
 
 
-def test_first_authorization_header_is_refused(api: Api) -> None:
+@pytest.mark.parametrize("header", ["authorization", "X-Api-Key", "Cookie"])
+def test_new_secret_header_is_refused(api: Api, header: str) -> None:
     put_check(api, {"Accept": "text/plain"}).raise_for_status()
-    response = put_check(api, {"authorization": "Bearer hunter2"})
+    response = put_check(api, {header: "Bearer hunter2"})
     assert harms_of(response) == ["secret_in_check"]
     assert "hunter2" not in response.text
+
+
+def test_an_accepted_secret_does_not_cover_another_header(api: Api) -> None:
+    put_check(api, {"Cookie": "lang=en"}, ACCEPT).raise_for_status()
+    assert harms_of(put_check(api, {"Cookie": "lang=en", "X-Api-Key": "hunter2"})) == ["secret_in_check"]
 
 
 def test_renewed_secret_is_no_new_risk(api: Api) -> None:

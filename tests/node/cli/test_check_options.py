@@ -29,7 +29,7 @@ def _strict_check(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None
     cluster.do(PutService(replace(SEED.services[0], check=check)))
 
 
-@pytest.mark.parametrize("option", ["--yes", "--dry-run", "--json --accept-loss"])
+@pytest.mark.parametrize("option", ["--accept-loss", "--dry-run", "--json --accept-loss"])
 def test_new_url_warns_of_dropped_options(run_commands: RunCommands, cluster: FakeCluster, option: str) -> None:
     (result,) = run_commands(f"{SET} --check https://{{}}/signin --expect-status 204 {option}")
     dropped = "drops --host, --expect-body, --no-verify, --body-file, --header Cookie;"
@@ -57,7 +57,7 @@ def test_repair_in_an_outage_drops_options(run_commands: RunCommands, cluster: F
 def test_no_warning_if_nothing_is_dropped(run_commands: RunCommands, cluster: FakeCluster) -> None:
     kept, _, repeated = run_commands(
         f"{SET} --expect-status 204",
-        f"{SET} --check http://{{}}/a?b --host a.test --yes",
+        f"{SET} --check http://{{}}/a?b --host a.test --accept-loss",
         f"{SET} --check http://{{}}/c --host b.test",
     )
     assert "drops" not in kept.err + repeated.err

@@ -155,7 +155,9 @@ def test_a_header_of_credentials_is_one_line() -> None:
 
 def test_the_file_of_a_header_belongs_to_the_node() -> None:
     config = accepted(service(WITH_CREDENTIALS, CREDENTIALS + 'headers = { Cookie = "file:{node}.cookie" }\n'))
-    assert config.checks.credentials["shop"].headers["Cookie"].path() == config.base / f"{config.node.name}.cookie"
+    assert (
+        config.checks.credentials["shop"].headers["Cookie"].path() == config.base / f"{config.node.name}.cookie"
+    )
 
 
 def test_paths_of_credentials_belong_to_the_node() -> None:

@@ -13,6 +13,7 @@ from node.health.check import (
     Part,
     describe_check,
     describe_hosts,
+    is_secret_header,
     read_check,
     require_pattern,
     with_options,
@@ -221,3 +222,40 @@ def test_patterns_that_are_slow_to_compile_are_refused(pattern: str) -> None:
 
 def test_patterns_can_have_ranges_of_other_scripts() -> None:
     require_pattern("[\u0430-\u044f]" * 50 + r"[\u3040-\u309f\u30a0-\u30ff\u4e00-\u9fff]+")
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "Authorization",
+        "proxy-authorization",
+        "Cookie",
+        "X-Api-Key",
+        "apikey",
+        "X-Auth",
+        "X-Vault-Token",
+        "Ocp-Apim-Subscription-Key",
+        "CF-Access-Client-Secret",
+        "X-Session-Id",
+        "X-Password",
+    ],
+)
+def test_headers_that_usually_hold_a_secret(name: str) -> None:
+    assert is_secret_header(name)
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "Accept",
+        "Host",
+        "Content-Type",
+        "Keep-Alive",
+        "Sec-WebSocket-Key",
+        "Idempotency-Key",
+        "X-Author",
+        "X-Keyword",
+    ],
+)
+def test_ordinary_headers(name: str) -> None:
+    assert not is_secret_header(name)

@@ -97,7 +97,10 @@ BAD = {
     "a host that is a URL": (build(Check("http", 80, host="http://a/")), '"http://a/" is not a host'),
     "a host with a user": (build(Check("https", 443, host="me@a")), "is not a host"),
     "a method of two words": (build(Check("http", 80, method="GET /x")), '"GET /x" cannot be the method'),
-    "a header with a colon": (build(Check("http", 80, headers=(("A:", "b"),))), '"A:" cannot be'),
+    "a header with a colon": (
+        build(Check("http", 80, headers=(("A:", "b"),))),
+        "the name of a header can have only",
+    ),
     "exec without a command": (build(Check("exec", 0)), "needs the name of a command"),
     "a command without exec": (build(Check("http", 80, command="rm")), "only an exec check"),
     "days of warning": (build(Check("tls", 443, warn_expiry_days=-1)), "warn_expiry"),

@@ -29,7 +29,8 @@ ADVICE = r"; if it leads to another server, check https?://\{\}:\d+/ with expect
 
 
 def resources_with(authority, table=None, **options):
-    table = table or CredentialsTable(["*.example.test"], token=Secret("env:TOKEN"))
+    token = Secret("env:TOKEN")
+    table = table or CredentialsTable(["*.example.test"], token=token, headers={"X-Vault-Token": token})
     sources = credential_sources({"shop": table}, {"TOKEN": "t0ken", "BROKEN": "t0ken\r\nA: b"})
     return ProbeResources(authority.path, credentials=sources, **options)
 
@@ -56,6 +57,7 @@ def test_upgrade_to_https_keeps_secrets(authority):
     assert result.up is True
     assert result.evidence == "HTTP 200 after 1 redirect"
     assert b"Authorization: Bearer t0ken\r\n" in request
+    assert b"X-Vault-Token: t0ken\r\n" in request
     assert b"hunter2" in request
 
 

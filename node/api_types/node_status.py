@@ -102,7 +102,7 @@ class NodeStatus(Struct):
     state: Annotated[
         NodeState,
         doc(
-            "outdated: it answers DNS from its disk, and has not caught up since its start; "
+            "outdated: it answers DNS from old data, because it is cut off from a leader or has not caught up; "
             "behind: it answers SERVFAIL because a majority works without it; "
             "expired: it answers SERVFAIL because of serve_stale_for; "
             "connected: its Raft connection works, its status is unknown; "
@@ -113,6 +113,7 @@ class NodeStatus(Struct):
             "unknown: no voter has reported on this replica, or an internal error hides the state"
         ),
     ] = "unreachable"
+    has_caught_up: Annotated[bool | None, doc("whether it has caught up with a leader since its start")] = None
     term: int | None = None
     commit_index: int | None = None
     applied_index: int | None = None

@@ -86,6 +86,8 @@ def _nodes_page(
 
 def sync_badge(node: NodeStatus, leader: NodeStatus | None) -> Badge:
     """Return whether a node has all changes of the cluster, or why not."""
+    if node.state == "outdated" and node.quorum is False:
+        return "No leader", "warn"
     if node.state in _STATE_BADGES:
         return _STATE_BADGES[node.state]
     if leader is None or node.quorum is False:

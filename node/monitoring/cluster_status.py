@@ -63,6 +63,7 @@ def local_row(context: NodeContext, *, has_digest: bool = True) -> NodeStatus:
         leader=replica.leader,
         quorum=replica.has_quorum,
         state=_own_state(context, replica),
+        has_caught_up=replica.ready,
         term=replica.term,
         commit_index=replica.commit_index,
         applied_index=applied,
@@ -140,9 +141,9 @@ def _own_state(context: NodeContext, status: RaftStatus) -> NodeState:
         return "halted"
     if status.is_diverged:
         return "diverged"
-    if status.ready:
-        return "ready"
-    return "outdated" if context.dns.freshness.outdated_reason() else "starting"
+    if context.dns.freshness.outdated_reason():
+        return "outdated"
+    return "ready" if status.ready else "starting"
 
 
 def _list_unreadable(context: NodeContext, status: RaftStatus) -> list[str]:
@@ -160,8 +161,6 @@ def _own_error(context: NodeContext, status: RaftStatus) -> str:
         expiry = f"{freshness.not_ready_reason()}; " if is_too_old else ""
         answers = "SERVFAIL" if freshness.not_ready_reason() else "from its old data"
         return f"{expiry}{status.halt.reason} It now answers {answers}."
-    if status.ready:
-        return freshness.not_ready_reason()
     return freshness.not_ready_reason() or freshness.outdated_reason()
 
 

@@ -80,7 +80,7 @@ def find_node_problems(row: NodeStatus, *, is_cut_off: bool) -> Iterator[StatusP
 def _answering_problems(row: NodeStatus) -> Iterator[StatusProblem]:
     name = row.name
     show = ("qdns node show", row.name)
-    if row.state == "outdated":
+    if row.state == "outdated" and not row.has_caught_up:  # a lost quorum or connection has its own problem
         text = f"{name} has not caught up since it started: {row.error}"
         yield problem_row("node_outdated", "warning", text, *show)
     if row.state == "behind":

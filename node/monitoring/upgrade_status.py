@@ -95,10 +95,10 @@ def _find_obstacle(nodes: list[NodeStatus], restarted: str = "") -> str:
             continue
         if node.state == "connected":
             return f"the status of {node.name} is unknown"
+        if node.state in ("ready", "outdated") and not node.quorum:  # "outdated" would suggest an old version
+            return f"{node.name} has no quorum"
         if node.state != "ready":
             return f"{node.name} is {node.state}"
-        if not node.quorum:
-            return f"{node.name} has no quorum"
         if (node.lag_entries or 0) > LAG_ENTRIES_MAX:
             return f"{node.name} is {node.lag_entries} changes behind"
     return ""

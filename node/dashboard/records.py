@@ -16,6 +16,7 @@ from node.dashboard.layout import form, page, render_page
 from node.dashboard.preview import render_plan
 from node.dashboard.record_fields import read_seconds
 from node.dashboard.results import redirect_after
+from node.util.text import pluralize
 
 _TEXTS = ("data", "type", "zone", "name", "new_data", "plan")
 _COMMAND = "qdns record replace TYPE OLD NEW"
@@ -40,7 +41,13 @@ def post_records(context: ApiContext, request: Request) -> Reply:
     plan = plan_records(state, model)
     if sent.get("step") == "commit":
         reply = propose_plan(plan, model.plan, state, request.identity)
-        return redirect_after(reply, "/activity", "Records changed.") if isinstance(reply, Proposal) else reply
+        left = sum(difference.change == "left" for difference in plan.differences)
+        message = (
+            f"Records changed, except for {pluralize(left, 'match', 'matches')}."
+            if left
+            else "Records changed."
+        )
+        return redirect_after(reply, "/activity", message) if isinstance(reply, Proposal) else reply
     tried = try_plan(plan, state, request, context)
     return render_plan(
         context,

@@ -61,7 +61,11 @@ class Hoster:
     def qdns(self, line: str) -> None:
         words = [sys.executable, "-m", "node", *shlex.split(line), "--api", self.url]
         result = subprocess.run(words, capture_output=True, text=True, timeout=_TIMEOUT_S, check=False)
-        if result.returncode not in (0, 12):  # a dry run with changes exits with 12
+        if result.returncode not in (
+            0,
+            10,
+            12,
+        ):  # 10: replace leaves the SPF records; 12: a dry run has changes
             raise Refused(result.stderr.strip().partition("\n")[0])
 
     def node_s(self) -> float:

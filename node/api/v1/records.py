@@ -1,5 +1,7 @@
 """/v1/records: change records in all zones at once."""
 
+from ipaddress import ip_address
+
 from starlette.responses import Response
 
 from node.api.context import ApiContext
@@ -10,16 +12,19 @@ from node.api.http.request_body import read_model
 from node.api.http.routes import Route
 from node.api.v1.bulk import propose_plan, try_plan
 from node.api.v1.models import RecordsBody
+from node.api.v1.search import SearchQuery
 from node.api.v1.selectors import SPLIT_HINT, select_zones
 from node.api_types.plans import AppliedPlan, TriedPlan
 from node.health.service import canonical_address
 from node.state.apply.zone_import import IMPORTS_MAX
+from node.state.changes.left_matches import HasOldAddress
 from node.state.changes.plan import Plan, TooManyDifferences
-from node.state.changes.record_changes import DataChange, RecordSelection, plan_change
+from node.state.changes.record_changes import plan_change
+from node.state.changes.record_selection import DataChange, RecordSelection
 from node.state.model.token_scopes import Need, allows
 from node.state.state import State
 from node.util.cancellation import raise_if_cancelled
-from node.zone.name import Name
+from node.zone.name import ROOT, Name
 from node.zone.rrset import AAAA, TEXT_TYPES, A, RRset
 
 
@@ -84,8 +89,11 @@ def plan_records(state: State, body: RecordsBody, identity: Identity | None = No
         return f"you lack the scope {need}"
 
     selection = RecordSelection(zones or None, read_pattern(body.name), type_)
+    has_old_address = _search_address(data_in(ROOT)) if type_ in (A, AAAA) else None
     try:
-        plan = plan_change(state, selection, data_in, body.new_ttl, raise_if_cancelled, why_skipped)
+        plan = plan_change(
+            state, selection, data_in, body.new_ttl, raise_if_cancelled, why_skipped, has_old_address
+        )
     except TooManyDifferences as error:
         raise Problem("too_large", str(error), "select fewer records: add a zone or a name") from None
     if len(plan.steps) > IMPORTS_MAX:  # each zone of a large change is staged like an import
@@ -95,6 +103,15 @@ def plan_records(state: State, body: RecordsBody, identity: Identity | None = No
             SPLIT_HINT,
         )
     return plan
+
+
+def _search_address(data: DataChange) -> HasOldAddress | None:
+    """Return the test by which ``qdns find`` finds the replaced address; None if only a TTL changes."""
+    if data.old is None or data.new is None:
+        return None
+    old = SearchQuery(str(ip_address(data.old)))
+    new = SearchQuery(str(ip_address(data.new)))
+    return lambda rrset, rdata: old.has_address(rrset, rdata) and not new.has_address(rrset, rdata)
 
 
 def _type_of(data: str) -> int | None:

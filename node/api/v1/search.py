@@ -106,6 +106,13 @@ class SearchQuery:
         text = text.lower()
         return all(has_any(text, spellings) for spellings in self._spellings)
 
+    def matches_endpoint(self, type_: int, addresses: Iterable[str], text: str) -> bool:
+        """Return whether an endpoint or a fallback has the type, the address and all words."""
+        is_in_network = self.network is None or any(
+            _overlaps(_read_network(address), self.network) for address in addresses
+        )
+        return is_in_network and self.type in (None, type_) and self.matches(text)
+
     def may_match(self, name: Name, node: NameNode) -> bool:
         """Return whether a name can have a match; a zone may have a million, so this is fast."""
         if self.network is not None:
@@ -222,6 +229,7 @@ def search(context: ApiContext, query: SearchQuery, failures: Failures) -> Itera
     for fqdn in sorted(state.services, key=sort_key):
         with failures.isolate(format_name(fqdn)):
             yield from _service_rows(state.services[fqdn], query)
+            yield from _fallback_rows(state.services[fqdn], query)
     zones = [state.zones[name] for name in sort_names(until_cancelled(state.zones))]
     if query.network is None and query.type is None:
         for zone in zones:
@@ -248,19 +256,12 @@ def _service_rows(stored: ServiceState, query: SearchQuery) -> Iterator[SearchMa
             continue
 
         addresses = addresses_of(stored, endpoint.key)
-        types = (
-            [CNAME] if service.answer == "cname" else [AAAA if ":" in address else A for address in addresses]
-        )
-        type_ = query.type if query.type is not None and query.type in types else min(types, default=A)
+        type_ = _answer_type(stored, addresses, query)
 
         text = " ".join(
             (format_name(service.fqdn), endpoint.key, health.host, endpoint.name, *endpoint.tags, *addresses)
         )
-        is_in_network = query.network is None or any(
-            _overlaps(_read_network(address), query.network) for address in addresses
-        )
-
-        if is_in_network and query.type in (None, type_) and query.matches(text):
+        if query.matches_endpoint(type_, addresses, text):
             place = "in DNS" if endpoint.key in stored.published else "not in DNS"
             reasons = reasons or dict(current_selection(stored).reasons)
             name = f"an address of {health.host}" if health.host else endpoint.name
@@ -268,6 +269,23 @@ def _service_rows(stored: ServiceState, query: SearchQuery) -> Iterator[SearchMa
             yield _row(
                 "endpoint", service.zone, service.fqdn, type_to_text(type_), endpoint.key, note, stored.ttl
             )
+
+
+def _fallback_rows(stored: ServiceState, query: SearchQuery) -> Iterator[SearchMatch]:
+    service = stored.service
+    for key in service.fallback_keys:
+        addresses = addresses_of(stored, key)
+        type_ = _answer_type(stored, addresses, query)
+        if query.matches_endpoint(type_, addresses, " ".join((format_name(service.fqdn), key, *addresses))):
+            yield _row("endpoint", service.zone, service.fqdn, type_to_text(type_), key, "fallback", stored.ttl)
+
+
+def _answer_type(stored: ServiceState, addresses: Iterable[str], query: SearchQuery) -> int:
+    """Return the type of the records of an endpoint or fallback; of several, the one that is searched for."""
+    if stored.service.answer == "cname":
+        return CNAME
+    types = [AAAA if ":" in address else A for address in addresses]
+    return query.type if query.type is not None and query.type in types else min(types, default=A)
 
 
 def _record_rows(context: ApiContext, state: State, zone: Zone, query: SearchQuery) -> Iterator[SearchMatch]:

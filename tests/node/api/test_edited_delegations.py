@@ -11,7 +11,8 @@ from node.config.reader import loads
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.apply.signing import signing_work
 from node.state.changes.plan import DesiredState, encode
-from node.state.changes.record_changes import DataChange, RecordSelection, plan_change
+from node.state.changes.record_changes import plan_change
+from node.state.changes.record_selection import DataChange, RecordSelection
 from node.state.delegations import DELEGATED
 from node.state.model.command import ChangeZone, DeleteZone
 from node.state.model.command_types import PutRRset

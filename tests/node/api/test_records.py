@@ -7,12 +7,12 @@ import pytest
 
 from node.state import draft
 from node.state.apply import tokens
-from node.state.changes import record_changes, staging
+from node.state.changes import left_matches, staging
 from node.state.model.command import BatchCommand, ChangeZone, PutZone
 from node.state.model.command_types import ApiToken, LeaseRequest, PutRRset, SignZone
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, format_name, from_text
-from node.zone.rrset import A, make_rrset
+from node.zone.rrset import A, make_rrset, with_records
 from tests.support.api.fake_cluster import KEYRING, SETTINGS, ZONE, Api, FakeCluster
 from tests.support.api.forms import hidden, send
 from tests.support.api.pages import text
@@ -134,7 +134,7 @@ def list_unchanged(api: Api, headers: Any = None, **change: Any) -> list[str]:
         ('"v=spf1 ip4:192.0.2.8 ip4:192.0.2.800 ip6:::192.0.2.80"', OLD, NEW, False),
         ('"v=spf1 ip4:192.0.2.0/24 ip4:198.51.100.8"', OLD, "198.51.100.8", False),
         ('"v=spf1 ip4:192.0.2.80 -ip4:192.0.2.0/24"', OLD, NEW, True),
-        ('"it was ip4:192.0.2.80"', OLD, NEW, False),
+        ('"it was ip4:192.0.2.80"', OLD, NEW, True),
     ],
 )
 def test_outdated_spf_record_is_listed(api: Api, data: str, old: str, new: str, is_listed: bool) -> None:
@@ -165,7 +165,7 @@ def test_spf_records_of_other_customers_are_not_listed(api: Api) -> None:
 
 
 def test_many_spf_records_neither_hide_nor_prevent_changes(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(record_changes, "SPF_RECORDS_LISTED_MAX", 1)
+    monkeypatch.setattr(left_matches, "SPF_RECORDS_LISTED_MAX", 1)
     monkeypatch.setattr("node.state.changes.plan.DIFFERENCES_MAX", len(ZONES))
     for zone in ZONES:
         put_txt(api, zone)
@@ -194,6 +194,77 @@ def test_preview_lists_an_spf_record_when_nothing_else_matches(api: Api) -> None
     shown = text(send(api, "/records", **MOVE).text)
     assert "Not changed customer0.test TXT" in shown
     assert f"its SPF term ip4:{OLD} stays, and does not cover {NEW}; edit it by hand" in shown
+
+
+# --- other uses of a replaced value -----------------------------------------------------------------
+
+RRSETS = "/v1/zones/-/rrsets"
+SERVICE = {"healthcheck": "http://{}/", "endpoints": ["192.0.2.1"]}
+USES = {
+    "wiki.customer0.test A for office": (f"{RRSETS}/wiki.customer0.test/A/for/office", {"rdatas": [OLD]}),
+    "wiki.customer0.test TXT for office": (
+        f"{RRSETS}/wiki.customer0.test/TXT/for/office",
+        {"rdatas": [f"v=spf1 ip4:{OLD} -all"]},
+    ),
+    "shop.customer0.test": ("/v1/services/shop.customer0.test", SERVICE | {"fallback": [OLD]}),
+    "app.customer0.test": ("/v1/services/app.customer0.test", SERVICE | {"endpoints": [OLD]}),
+    "web.customer0.test HTTPS": (f"{RRSETS}/web.customer0.test/HTTPS", {"rdatas": [f"1 . ipv4hint={OLD}"]}),
+    "80.2.0.192.in-addr.arpa PTR": (
+        f"{RRSETS}/80.2.0.192.in-addr.arpa/PTR",
+        {"rdatas": ["www.customer0.test."]},
+    ),
+}
+
+
+def add_use(api: Api, name: str) -> None:
+    api.put("/v1/classes/office", json={"networks": ["10.0.0.0/8"]}).raise_for_status()
+    api.cluster.do(PutZone(from_text("2.0.192.in-addr.arpa"), SETTINGS))
+    path, value = USES[name]
+    response = api.put(path, json=value)
+    assert response.is_success, response.text
+
+
+@pytest.mark.parametrize("name", USES)
+def test_all_that_a_search_still_finds_was_listed(api: Api, name: str) -> None:
+    add_use(api, name)
+    assert list_unchanged(api, **MOVE) == [name]
+    apply(api, **MOVE)
+    found = api.get(f"/v1/search?q={OLD}").json()["items"]
+    assert [row["name"] for row in found] == [name.split(maxsplit=1)[0]]
+
+
+@pytest.mark.parametrize("name", USES)
+@pytest.mark.parametrize("selection", [{"zone": "customer1.test"}, {"name": "www.*"}])
+def test_uses_outside_the_selection_are_not_listed(api: Api, name: str, selection: dict[str, str]) -> None:
+    add_use(api, name)
+    assert list_unchanged(api, **MOVE, **selection) == []
+
+
+def test_a_disabled_record_is_listed(api: Api) -> None:
+    disabled = rrset("old.customer0.test", "A", OLD)
+    mixed = with_records(disabled, [bytes((192, 0, 2, 1))], disabled.rdatas)
+    api.cluster.do(ChangeZone(ZONES[0], (PutRRset(mixed),)))
+    assert list_unchanged(api, **MOVE) == ["old.customer0.test A"]
+
+
+def test_a_new_ttl_lists_the_record_of_a_class(api: Api) -> None:
+    add_use(api, "wiki.customer0.test A for office")
+    assert list_unchanged(api, data=OLD, new_ttl=5) == ["wiki.customer0.test A for office"]
+
+
+def test_a_replaced_cname_lists_services_and_aliases_with_its_target(api: Api) -> None:
+    api.put(f"{RRSETS}/customer0.test/ALIAS", json={"rdatas": ["old.example.net."]}).raise_for_status()
+    api.put(
+        "/v1/services/app.customer0.test", json=SERVICE | {"endpoints": ["old.example.net"]}
+    ).raise_for_status()
+    listed = list_unchanged(api, type="CNAME", data="Old.example.net.", new_data="new.example.net.")
+    assert listed == ["app.customer0.test", "customer0.test ALIAS"]
+
+
+def test_a_long_list_of_uses_ends_with_advice(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(left_matches, "MATCHES_LISTED_MAX", 0)
+    add_use(api, "shop.customer0.test")
+    assert "there may be more" in post(api, "plan", **MOVE).json()["changes"][0]["text"]
 
 
 def test_undo_keeps_later_changes(api: Api) -> None:

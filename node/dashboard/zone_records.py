@@ -257,8 +257,12 @@ def _save(state: State, zone: Zone, request: Request) -> Proposal:
         raise invalid_body([("/comment", f"a comment can have at most {COMMENT_CHARACTERS_MAX} characters")])
     others = edit.rrset(name, type_)
     stays = old is not None and (old.rrset.name, old.rrset.type) == (name, type_)
-    if ttl is None:  # an empty field must not reset the TTL of the records that this one joins
-        ttl = default_ttl(state, zone.name) if others is None or stays else others.ttl
+    # The form of a renamed record comes filled with its old TTL, which says nothing about the records that it joins.
+    is_chosen = ttl is not None and (old is None or ttl != old.rrset.ttl)
+    if others is not None and not stays and not is_chosen:
+        ttl = others.ttl
+    elif ttl is None:
+        ttl = default_ttl(state, zone.name)
     new = RRset(name, type_, ttl, rdatas=(rdata,), comments=comment, disabled="disabled" in sent)
     edit.add(new)
     verb = "Added" if old is None else "Saved"

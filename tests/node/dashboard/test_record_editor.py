@@ -159,6 +159,15 @@ def test_a_new_name_moves_the_record_in_one_entry_and_undo_moves_it_back(api: Ap
     assert rdatas(api, "b") == []
 
 
+@pytest.mark.parametrize(("sent", "ttl"), [("1m", 900), ("", 900), ("2m", 120)])
+def test_a_renamed_record_gets_the_ttl_of_the_records_that_it_joins(api: Api, sent: str, ttl: int) -> None:
+    put(api, "a", "A", "192.0.2.1", ttl=60)
+    put(api, "b", "A", "192.0.2.2", ttl=900)
+    post(api, record=keys(api, "192.0.2.1")[0], name="b", type="A", ipv4="192.0.2.1", ttl=sent)
+    assert rdatas(api, "b") == ["192.0.2.1", "192.0.2.2"]
+    assert (stored(api, "b") or {})["ttl"] == ttl
+
+
 def test_an_address_becomes_a_cname(api: Api) -> None:
     put(api, "a", "A", "192.0.2.1")
     post(api, record=keys(api, "a.example.org")[0], name="a", type="CNAME", cname="example.net")

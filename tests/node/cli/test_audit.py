@@ -5,9 +5,12 @@ import io
 
 import pytest
 
+from node.cli.client import Client
+from node.cli.errors import ExitCode, Failure
 from node.state.model.command import PutZone
 from node.zone.name import from_text
-from tests.support.api.fake_cluster import SETTINGS, FakeCluster
+from tests.support.api.fake_cluster import SETTINGS, Api, FakeCluster
+from tests.support.api.tokens import SECRET, bearer, body
 from tests.support.cli.results import RunCommands
 
 
@@ -65,13 +68,66 @@ def test_undo_of_several_changes_goes_on_after_a_refusal(
 
 
 def test_undo_that_must_stop_names_the_remaining_changes(
+    run_commands: RunCommands, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    index = cluster.state.index
+    run_commands(*(f"record set {name}.example.org A 192.0.2.1" for name in "abc"))
+    write = Client.write
+
+    def write_once(client: Client, method: str, path: str, body: dict[str, str]) -> object:
+        if cluster.state.index > index + 3:
+            raise Failure("no quorum", ExitCode.NO_QUORUM)
+        return write(client, method, path, body)
+
+    monkeypatch.setattr(Client, "write", write_once)
+    (stopped,) = run_commands(f"undo {index + 1} {index + 2} {index + 3} --yes")
+    assert f"these changes remain to be undone: {index + 2} {index + 1}\n" in stopped.err
+
+
+def test_preview_of_several_undos_agrees_with_the_command(
     run_commands: RunCommands, cluster: FakeCluster
 ) -> None:
     index = cluster.state.index
-    *_, unconfirmed = run_commands(
-        *(f"record set {name}.example.org A 192.0.2.1" for name in "ab"), f"undo {index + 1} {index + 2}"
+    *_, preview, unchanged, undone, listed = run_commands(
+        *(f"record set mail.example.org A 192.0.2.{last} --ttl 60" for last in (1, 2, 3)),
+        f"undo {index + 2} {index + 3} --dry-run",
+        "records",
+        f"undo {index + 2} {index + 3} --yes",
+        "records",
     )
-    assert f"these changes remain to be undone: {index + 2} {index + 1}\n" in unconfirmed.err
+    assert preview.code == 12
+    assert "60 192.0.2.2 -> 60 192.0.2.1" in preview.out
+    assert "192.0.2.3" in unchanged.out
+    assert undone.out.startswith(preview.out)
+    assert "192.0.2.1\n" in listed.out
+
+
+def test_client_of_one_zone_previews_several_undos(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    index = cluster.state.index
+    run_commands(*(f"record set mail.example.org A 192.0.2.{last}" for last in (1, 2, 3)))
+    api = Api(cluster)
+    api.put("/v1/tokens/ci", json=body("read:zone=example.org"))
+    plan = api.get(f"/v1/audit/{index + 2}/undo?undone={index + 3}", headers=bearer(SECRET)).json()
+    assert plan["changes"][0]["after"]["rdatas"] == ["192.0.2.1"]
+    assert plan["index"] == cluster.state.index
+
+
+def test_harm_in_one_of_several_undos_stops_all(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    index = cluster.state.index
+    *_, refused, kept, accepted, listed = run_commands(
+        "record set shop.example.org NS ns.example.net.",
+        "record delete shop.example.org NS --yes",
+        "record set www.shop.example.org A 192.0.2.1",
+        "record set other.example.org A 192.0.2.2",
+        f"undo {index + 2} {index + 4} --yes",
+        "records -o name",
+        f"undo {index + 2} {index + 4} --yes --accept-loss",
+        "records -o name",
+    )
+    assert "--accept-loss" in refused.err
+    assert "other.example.org" in kept.out
+    assert accepted.code == 0
+    assert "other.example.org" not in listed.out
 
 
 def test_dropped_entries(run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch) -> None:

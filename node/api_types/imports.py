@@ -20,6 +20,8 @@ class ImportReport(Struct):
     diff: list[str]
     diff_is_cut: bool
     findings: list[str]
+    default_ttl: int | UnsetType = UNSET
+    """The zone's new default TTL. This is set only if the file's $TTL changes it apart from the SOA."""
     answers: list[AnswerChange] | UnsetType = UNSET
     """The answers of services, ALIAS records and automatic hints that would change.
 
@@ -42,6 +44,12 @@ class ImportReport(Struct):
     index: Index | UnsetType = UNSET
     serial: int | UnsetType | None = UNSET
     changed: bool | UnsetType = UNSET
+
+    @property
+    def has_changes(self) -> bool:
+        """Whether the records or the default TTL change."""
+        count = self.rrsets_added + self.rrsets_changed + self.rrsets_removed
+        return count > 0 or self.default_ttl is not UNSET
 
 
 class ImportReports(Struct):

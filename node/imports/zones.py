@@ -17,8 +17,8 @@ from node.imports.zone_file import GeneratedRecords, ImportPlan, describe_shadow
 from node.state import kinds
 from node.state.apply.classes import CLASS
 from node.state.changes.plan_difference import MayChange
-from node.state.changes.staging import batch_parts
-from node.state.model.command import STEPS_MAX, BatchCommand, StageImport, Step
+from node.state.changes.staging import batch_parts, parents_first
+from node.state.model.command import STEPS_MAX, BatchCommand, CommitImport, StageImport, Step
 from node.state.state import State
 from node.state.zone_lifetimes import zone_lifetime
 from node.zone.class_map import CLASSES_MAX
@@ -63,11 +63,6 @@ class ZoneImportPlan:
     def shadowed(self) -> list[str]:
         """Name and type of each RRset that is left out, because a service has its name."""
         return [f"{format_name(rrset.name)} {type_to_text(rrset.type)}" for rrset in self.records.shadowed]
-
-    @property
-    def changes_records(self) -> bool:
-        """Whether the zone is new or its records change."""
-        return bool(self.records.differences or self.records.create)
 
 
 class ZonesPlanner:
@@ -155,7 +150,7 @@ def _find_class_conflicts(state: State, plans: Collection[ZoneImportPlan]) -> li
 
 def select_changed(plans: list[ZoneImportPlan]) -> list[ZoneImportPlan]:
     """Return the plans that change something."""
-    return [plan for plan in plans if plan.changes_records or plan.services.lines]
+    return [plan for plan in plans if plan.records.has_changes or plan.services.lines]
 
 
 def _follow_serial(state: State, plan: ImportPlan) -> ImportPlan:
@@ -232,8 +227,8 @@ def iter_commands(state: State, plans: list[ZoneImportPlan]) -> Iterator[BatchCo
     ``ImportRefused`` if the services form a loop.
     """
     group = uuid4().hex
-    commits: list[Step] = []
-    staged = [plan.records for plan in plans if plan.changes_records]
+    commits: list[CommitImport] = []
+    staged = [plan.records for plan in plans if plan.records.changes_records]
 
     def stage() -> Iterator[StageImport]:
         for number, plan in enumerate(staged):
@@ -246,7 +241,9 @@ def iter_commands(state: State, plans: list[ZoneImportPlan]) -> Iterator[BatchCo
     # ``stage`` fills ``commits`` while it is consumed, so the last batch is complete only afterwards.
     if staged:
         yield from batch_parts(state, stage())
-    steps = class_steps(state, plans) + commits
+    steps = class_steps(state, plans)
+    steps += sorted(commits, key=parents_first)
+    steps += (plan.records.new_default.step for plan in plans if plan.records.new_default is not None)
     steps += iter_steps([plan.services for plan in plans])
     yield BatchCommand(tuple(steps))
 

@@ -224,7 +224,7 @@ def _convert(
         notes.append(_GUESSED)
     for note in (*notes, *zone.notes):
         preview.add_note(name, note)
-    return format_zone_file(rrsets, apex)
+    return format_zone_file(rrsets, apex, contents.default_ttl if contents else None)
 
 
 def _sort_out_problems(

@@ -23,8 +23,7 @@ _DATABASES = "replace the .mmdb files with your own; a city database also works 
 def change_of(row: ImportReport) -> str:
     if row.is_new:
         return "new"
-    changes = row.rrsets_added + row.rrsets_changed + row.rrsets_removed
-    return "changed" if changes or row.service_diff else "unchanged"
+    return "changed" if row.has_changes or row.service_diff else "unchanged"
 
 
 def _details(row: ImportReport) -> str:

@@ -1,16 +1,41 @@
 """The settings that a zone has until someone changes them."""
 
-from node.state.model.command import ZoneSettings
+from msgspec.structs import replace
+
+from node.state.model.command import SetZoneMetadata, ZoneSettings
+from node.state.model.zone_settings import zone_settings
 from node.state.state import State
 from node.zone.name import BadName, Name, from_labels, iter_labels
-from node.zone.rrset import DEFAULT_TTL, SOA
+from node.zone.rrset import DEFAULT_TTL, SOA, RRset
+from node.zone.zone import Zone
+
+DEFAULT_TTL_KEY = "default_ttl"
+"""The key of a zone's default TTL in its metadata. Without it, the default is the TTL of the SOA."""
 
 
 def default_ttl(state: State, zone: Name) -> int:
     """Return the TTL of new records in a zone, which may not exist yet."""
     present = state.zones.get(zone)
-    soa = None if present is None else present.get(zone, SOA)
+    return _default_beside(state, zone, None if present is None else present.get(zone, SOA))
+
+
+def _default_beside(state: State, zone: Name, soa: RRset | None) -> int:
+    for key, values in state.zone_metadata.get(zone, ()):
+        if key == DEFAULT_TTL_KEY:
+            return int(values[0])
     return DEFAULT_TTL if soa is None else soa.ttl
+
+
+def set_default_ttl(state: State, zone: Name, ttl: int, soa: RRset | None) -> SetZoneMetadata | None:
+    """Return the step that gives a zone this default TTL once it has this SOA; None if it needs none."""
+    if ttl == _default_beside(state, zone, soa):
+        return None
+    return SetZoneMetadata(zone, ((DEFAULT_TTL_KEY, (str(ttl),)),))
+
+
+def present_settings(state: State, zone: Zone) -> ZoneSettings:
+    """Return the settings of a zone. Unlike those that its records alone give, they have the real default TTL."""
+    return replace(zone_settings(zone), default_ttl=default_ttl(state, zone.name))
 
 
 def initial_settings(apex: Name, servers: tuple[Name, ...]) -> ZoneSettings:

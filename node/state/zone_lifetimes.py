@@ -9,6 +9,8 @@ from node.zone.zone import Zone, with_serial
 
 DELETED_ZONES_MAX = 20_000
 """Limit of deleted zones in ``State.zone_lifetimes``."""
+_EXPORT_STEP = 1_000_000
+_UNIXTIME_STEP = 30 * _EXPORT_STEP
 
 
 def zone_lifetime(state: State, name: Name) -> ZoneLifetime:
@@ -38,6 +40,25 @@ def continued_serial(state: State, name: Name, serial: int) -> int:
         return serial
     # The default, 1, is newer than 2701011451. But a policy may go on from there to 2027010100, which is older.
     return serial if serial != 1 and serials.is_newer(serial, last) else serials.add(last, 1)
+
+
+def exported_serial(state: State, zone: Zone) -> int:
+    """Return a round serial well above the zone's, with which a zone that is made from its export starts.
+
+    The real serial would make exports differ after each change, and be too low after the next one. This one stays the
+    same for a million changes, or for about a year if the serials are dates or times, and is at least as far ahead.
+    """
+    step = _UNIXTIME_STEP if state.serial_policies.get(zone.name) == "unixtime" else _EXPORT_STEP
+    return (zone.serial // step + 2) * step % serials.MODULUS
+
+
+def first_serial(state: State, name: Name, serial: int) -> int:
+    """Return the serial of a new zone whose configuration file has this one.
+
+    A restore may have raised the former zone above its ``exported_serial``. Other serials are the operator's choice.
+    """
+    is_exported = serial > 0 and serial % _EXPORT_STEP == 0
+    return max(serial, continued_serial(state, name, 1)) if is_exported else serial
 
 
 def with_continued_serial(state: State, zone: Zone) -> Zone:

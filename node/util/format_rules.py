@@ -88,3 +88,10 @@ checks_whole_batches = _since(5)
 """Whether the quota for signing, the share of names for classes and a signed parent's delegations hold in any batch."""
 expires_leftover_denials = _since(5)
 """Whether an expiring directory takes a name along that has only a former signer's NSEC or NSEC3 record."""
+
+# Format 6
+
+audits_leases = _since(6)
+"""Whether the audit log keeps the leases of changed records. An undo brought those records back for ever."""
+keeps_ttl_of_soa = _since(6)
+"""Whether a zone's default TTL is stored apart from the TTL of its SOA, which limits that of negative responses."""

@@ -27,8 +27,9 @@ from node.state.apply.zone_import import IMPORTS_MAX
 from node.state.model.class_types import ChangeClassRRset
 from node.state.model.command import ChangeZone, PutZone, Step
 from node.state.model.command_types import AddRdatas, PutRRset, RemoveRdatas
-from node.state.model.zone_settings import settings_index, zone_settings
+from node.state.model.zone_settings import settings_index
 from node.state.state import State
+from node.state.zone_defaults import present_settings
 from node.zone.name import BadName, Name, format_name, from_text, is_full_name, to_text
 from node.zone.rrset import RDATAS_MAX, RRset
 
@@ -198,7 +199,7 @@ def patch_zones(context: ApiContext, request: Request) -> Reply:
 
     def plan_zone(apex: Name) -> _ZonePlan:
         zone = state.zones[apex]
-        present = zone_settings(zone)
+        present = present_settings(state, zone)
         operation = BatchOperation(
             "PUT", path_of("zones", to_text(apex)), settings_row(present) | given, f'"{settings_index(zone)}"'
         )

@@ -1,5 +1,7 @@
 """The commands that create a zone."""
 
+from msgspec.structs import replace
+
 from node.api.context import ApiContext
 from node.api.http.names import default_settings, require_zone_name
 from node.api.http.problem_details import Problem
@@ -52,6 +54,8 @@ def _put_zone(state: State, apex: Name, body: ZoneCreation, default_names: tuple
     default_soa, default_servers = apex_rrsets(apex, settings)
     if SOA not in at_apex:
         rrsets.append(soa_with_serial(default_soa, body.serial or 1))
+    else:
+        settings = replace(settings, default_ttl=at_apex[SOA].ttl)
     if not servers:  # PowerDNS-Admin and octoDNS may add them later
         rrsets.append(as_deleted(default_servers))
     return PutZone(apex, settings, tuple(rrsets), if_index=0)

@@ -21,6 +21,7 @@ from node.state.model.command import (
     Step,
     ZoneSettings,
 )
+from node.state.model.command_base import ZoneCommand
 from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.state import State, ZoneSigning
 from node.zone.dnssec.signer import signed_names
@@ -102,6 +103,15 @@ def stage_changes(
     yield StageImport(id_, zone, part=number, changes=tuple(part), if_serial=if_serial, create=create)
 
 
+def parents_first(step: ZoneCommand) -> int:
+    """Return a sort key that puts the step of a zone before those of its subzones.
+
+    A subzone's step can change the delegation in its parent. A later step for the parent would take that for a
+    change by somebody else, and be refused.
+    """
+    return len(list(iter_ancestors(step.zone)))
+
+
 def _weight_in(state: State, zone: Name, changes: Iterable[Change]) -> int:
     signing = state.signing.get(zone)
     return sum(change_weight(change, zone, signing) for change in changes)
@@ -135,14 +145,15 @@ def split_steps(
     zones = {
         number: step
         for number, step in enumerate(steps)
-        if isinstance(step, ChangeZone) or (isinstance(step, PutZone) and step.zone not in state.zones)
+        if (isinstance(step, ChangeZone) and step.changes)  # else it only grants leases
+        or (isinstance(step, PutZone) and step.zone not in state.zones)
     }
     if _fits_entry(state, list(zones.values())):
         return (), BatchCommand(steps)
 
     must_wait = _waits_for({step.fqdn for step in steps if isinstance(step, DeleteService)})
     parts: list[StageImport] = []
-    first: list[Step] = []
+    first: list[CommitImport] = []
     rest: list[Step] = []
     for number, original in enumerate(steps):
         step = zones.get(number)
@@ -175,6 +186,7 @@ def split_steps(
         if isinstance(step, PutZone) and step.serial_policy is not None:
             rest.append(PutZone(step.zone, step.settings, serial_policy=step.serial_policy))
 
+    first.sort(key=parents_first)
     return tuple(batch_parts(state, parts)), BatchCommand((*first, *rest))
 
 

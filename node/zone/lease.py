@@ -1,9 +1,11 @@
 """The key of a lease: a record, an RRset, or a name with everything below it."""
 
+from collections.abc import Iterator
+
 import msgspec
 
 from node.zone.budget import charge
-from node.zone.name import Name, is_within
+from node.zone.name import Name, is_within, iter_ancestors
 from node.zone.rrset import (
     RRset,
     charge_comparison,
@@ -48,6 +50,24 @@ class LeaseKey(msgspec.Struct, frozen=True, array_like=True, order=True):
             return True
         charge(len(rrset.rdatas) // 32)
         return self.rdata in rrset.rdatas or self.rdata in comparable_rdatas(rrset.type, rrset.rdatas)
+
+
+def leasable_rdatas(rrset: RRset | None) -> set[bytes]:
+    """Return the enabled and disabled records of an RRset, in the form of ``LeaseKey.rdata``."""
+    if rrset is None:
+        return set()
+    return {lowercase_names(rrset.type, rdata) for rdata in rrset.rdatas + rrset.disabled_rdatas}
+
+
+def iter_lease_keys(zone: Name, rrset: RRset) -> Iterator[LeaseKey]:
+    """Yield the key of each lease that would remove records of an RRset."""
+    yield LeaseKey(zone, rrset.name, rrset.type)
+    for rdata in leasable_rdatas(rrset):
+        yield LeaseKey(zone, rrset.name, rrset.type, rdata)
+    for name in iter_ancestors(rrset.name):
+        if name == zone:
+            break
+        yield LeaseKey(zone, name)
 
 
 def without_record(rrset: RRset | None, rdata: bytes) -> RRset | None:

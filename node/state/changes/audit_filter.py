@@ -83,6 +83,7 @@ def _select_changes(whole: AuditedChanges, name: Name) -> AuditedChanges:
         ),
         limited=tuple(row for row in whole.limited if is_within(row[0], name)),
         metadata=tuple(row for row in whole.metadata if is_within(row[0], name)),
+        leases=tuple(lease for lease in whole.leases if is_within(lease.key.name, name)),
     )
 
 

@@ -25,6 +25,26 @@ def zone_file_name(zone: str, suffix: str) -> str:
     return ("%2E" if zone == "." else quote(zone, safe="")) + suffix
 
 
+def read_replaced(path: Path, bytes_max: int) -> bytes:
+    """Return the start of a file that the export will replace; empty if there is none. Raises ``Failure``.
+
+    It refuses the same links as the writing does, because an error message may quote the file.
+    """
+    try:
+        with ExitStack() as descriptors:
+            target = resolve_path(path, descriptors)
+            if target.device is not None:
+                return b""
+            descriptor = os.open(target.name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=target.folder)
+            descriptors.callback(os.close, descriptor)
+            with open(descriptor, "rb", closefd=False) as file:
+                return file.read(bytes_max)
+    except FileNotFoundError:
+        return b""
+    except OSError as error:
+        raise unwritable(error, path) from None
+
+
 def write_folder(folder: Path, suffix: str, contents: Mapping[str, bytes]) -> None:
     """Write files by name, each in one step. Raises ``Failure``.
 

@@ -7,7 +7,7 @@ import click
 from node.api_types.plans import ExportedFile
 from node.cli.commands.plan import preview
 from node.cli.errors import ConfigFailure, ExitCode, Failure, usage
-from node.cli.export_folder import folder_option, write_folder, zone_file_name
+from node.cli.export_folder import folder_option, read_replaced, write_folder, zone_file_name
 from node.cli.main import Command
 from node.cli.options import client_options, complete_zones
 from node.cli.session import Session
@@ -34,6 +34,7 @@ def export(session: Session, zone: str | None, folder: Path | None) -> None:
     It has no keys or tokens, but health checks are printed in full. Warnings name what the file lacks.
 
     Names that routers and DHCP servers update with their own token or TSIG key go into the zone's ignore list.
+    --folder keeps ignore and dnssec of the files that it replaces.
 
     The command then tests the file with qdns plan. Exit code 3 if it is refused, and 12 if there are differences.
     """
@@ -43,7 +44,7 @@ def export(session: Session, zone: str | None, folder: Path | None) -> None:
         exported = session.client.read(ExportedFile, "/v1/export", zone=zone, split="true" if folder else None)
     texts = {"exported file": exported.text}
     if folder:
-        texts = {zone_file_name(name, ".toml"): text for name, text in exported.zones.items()}
+        texts = _with_former_keys(folder, exported.zones)
         texts[COMMON_FILE] = exported.text
         write_folder(folder, ".toml", {name: text.encode() for name, text in texts.items()})
         session.out.result(exported, f"exported  {pluralize(len(exported.zones), 'zone')}  to {folder}")
@@ -53,6 +54,28 @@ def export(session: Session, zone: str | None, folder: Path | None) -> None:
         session.out.document(exported)
     session.warnings += exported.warnings
     _require_no_differences(session, texts)
+
+
+def _with_former_keys(folder: Path, zones: dict[str, str]) -> dict[str, str]:
+    """Return the texts by file name, with the keys that only the former files have. Raises ``Failure``."""
+    from node.config.errors import ConfigError
+    from node.config.kept_keys import read_kept_keys, with_kept_keys
+    from node.config.parse import FILE_BYTES_MAX, make_source
+
+    names = {zone: zone_file_name(zone, ".toml") for zone in zones}
+    paths = (folder / name for name in (*names.values(), COMMON_FILE))
+    try:
+        kept = read_kept_keys(
+            make_source(str(path), read_replaced(path, FILE_BYTES_MAX + 1), folder) for path in paths
+        )
+    except ConfigError as error:
+        advice = (
+            "nothing was exported, because ignore and dnssec of that file would be lost: correct or delete it"
+        )
+        raise ConfigFailure(f"{error.render()}\n{advice}") from None
+    return {
+        names[zone]: with_kept_keys(text, kept[zone]) if zone in kept else text for zone, text in zones.items()
+    }
 
 
 def _require_no_differences(session: Session, texts: dict[str, str]) -> None:
@@ -71,6 +94,8 @@ def _require_no_differences(session: Session, texts: dict[str, str]) -> None:
     planned = preview(session, config, prune=False)
     if differences := [change_line(change).strip() for change in planned.changes if change.change != "left"]:
         hint = "if somebody has just changed the cluster, export it again"
+        if any(change.kind == "dnssec" for change in planned.changes):
+            hint = "if a zone must stay unsigned, remove dnssec from its file"
         raise Failure(
             "applying this file would change the cluster", ExitCode.DIFFERENT, facts=differences, hint=hint
         )

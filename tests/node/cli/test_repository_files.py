@@ -2,14 +2,20 @@
 
 import io
 import json
+import re
 from pathlib import Path
 
 import pytest
+import tomli
+from immutables import Map
+from msgspec.structs import replace
 
 from node.cli.errors import ExitCode
+from node.config.model import PARTIAL_LINE
 from node.state.apply.settings import SETTINGS as CLUSTER_SETTINGS
 from node.state.model.settings_types import ClusterSettings
 from node.state.model.zone_settings import zone_settings
+from node.state.zone_lifetimes import RESTORED
 from node.zone.name import format_name, from_text
 from tests.support.api.fake_cluster import ZONE, Api, FakeCluster
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body
@@ -370,3 +376,89 @@ def test_export_refuses_the_file_of_a_deleted_zone(
     (result,) = run_commands(f"{command} --folder out")
     assert f"gone.test.{suffix}" in result.err
     assert Path(f"out/example.org.{suffix}").read_text() == "old"
+
+
+@pytest.mark.parametrize("ignore", ['["*.apps.one.test"]', '"*.apps.one.test"'])
+def test_second_export_keeps_ignore_and_dnssec(run_commands: RunCommands, ignore: str) -> None:
+    keys = (f"ignore = {ignore}", "dnssec = { nsec3 = true }", "records = 'own.apps 60 A 192.0.2.1'")
+    write("dns/one.test.toml", zone("one.test", SERVERS, *keys))
+    *_, exported = run_commands(
+        "apply -f dns", "record set new.apps.one.test A 192.0.2.7", "export --folder dns"
+    )
+    assert exported.code == 0, exported.err
+    text = Path("dns/one.test.toml").read_text()
+    (table,) = tomli.loads(text)["zones"]
+    assert table["ignore"] == ["*.apps.one.test"]
+    assert table["dnssec"] == {"nsec3": True}
+    assert "own.apps" in table["records"]
+    assert "new.apps" not in table["records"]
+    assert text.startswith(PARTIAL_LINE)
+    run_commands("export --folder dns")
+    assert Path("dns/one.test.toml").read_text() == text
+
+
+@pytest.mark.parametrize(
+    "keys", ['ignore = ["a.example.org"', "ignore = [1]", 'ignore = ["a.example.org NOTYPE"]']
+)
+def test_export_replaces_no_file_whose_ignore_it_cannot_read(run_commands: RunCommands, keys: str) -> None:
+    write("dns/example.org.toml", zone("example.org", keys))
+    (result,) = run_commands("export --folder dns")
+    assert result.code == ExitCode.CONFIG
+    assert "dns/example.org.toml" in result.err
+    assert Path("dns/example.org.toml").read_text() == zone("example.org", keys)
+
+
+def test_export_says_that_a_kept_dnssec_would_sign_the_zone(run_commands: RunCommands) -> None:
+    write("dns/example.org.toml", zone("example.org", "dnssec = true"))
+    (result,) = run_commands("export --folder dns")
+    assert result.code == ExitCode.DIFFERENT
+    assert "remove dnssec from its file" in result.err
+
+
+def soa(serial: int) -> str:
+    return f"@ 300 SOA ns1.example.net. host {serial} 3600 600 604800 60\n@ 300 NS ns1.example.net.\n"
+
+
+@pytest.mark.parametrize(
+    ("serial", "floor", "first"),
+    [(2026061502, 65_536, 2028000000), (7, 0, 2_000_000), (7, 5_000_000, 5_000_001), (2**32 - 5, 0, 1_032_704)],
+)
+def test_zone_from_its_export_starts_above_its_serial(
+    cluster: FakeCluster, run_commands: RunCommands, serial: int, floor: int, first: int
+) -> None:
+    without_zone = cluster.state
+    write("one.test.zone", soa(serial))
+    _, before, _, after = run_commands(
+        "zone import one.test.zone --yes",
+        "export --zone one.test",
+        "record set www.one.test A 192.0.2.1 --ttl 60",
+        "export --zone one.test",
+    )
+    assert after.out.replace("www 60 IN A 192.0.2.1\n", "") == before.out
+    cluster.state = replace(without_zone, serial_floor=Map({RESTORED: floor} if floor else {}))
+    write("one.toml", before.out)
+    run_commands("apply -f one.toml")
+    assert cluster.state.zones[ONE].serial == first
+
+
+@pytest.mark.parametrize("command", ["import zones --yes", "apply -f dns --yes"])
+def test_signed_parent_and_new_subzone_come_in_any_order(
+    cluster: FakeCluster, run_commands: RunCommands, command: str
+) -> None:
+    parent = f"{soa(9)}new 300 A 192.0.2.5\napp 300 NS ns1.example.net.\n"
+    for name, records in (("one.test", parent), ("app.one.test", soa(1))):
+        write(f"zones/{name}.zone", records)
+        write(f"dns/{name}.toml", zone(name, f'file = "../zones/{name}.zone"'))
+    *_, result = run_commands("zone create one.test --ns ns1.example.net", "dnssec sign one.test", command)
+    assert result.code == 0, result.err
+    assert from_text("new.one.test") in cluster.state.zones[ONE].nodes
+    assert from_text("app.one.test") in cluster.state.zones
+
+
+@pytest.mark.parametrize("command", ["import one.test.zone --yes", "zone import one.test.zone --yes"])
+def test_import_that_goes_on_has_only_warnings(run_commands: RunCommands, command: str) -> None:
+    write("one.test.zone", f"{soa(1)}@ 300 NS ns2\n")
+    (result,) = run_commands(command)
+    assert result.code == 0, result.err
+    assert re.search("# warning: .*has no address", result.out)
+    assert "error" not in result.out

@@ -12,7 +12,7 @@ from node.state.model.secondary_types import SecondaryZone
 from node.state.model.zone_settings import zone_settings
 from node.zone.name import format_name, from_text
 from node.zone.rrset import A
-from tests.support.api.customers import MAIL, add_customers, records
+from tests.support.api.customers import BLUE, MAIL, add_customers, records
 from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body
 from tests.support.cli.results import Qdns, RunCommands
@@ -254,6 +254,37 @@ def test_full_name_pattern_is_not_relative_too(run_commands: RunCommands) -> Non
         "record set mail.a.shop.a.shop A 192.0.2.1", "record ttl 77 --zone a.shop --name mail.a.shop --dry-run"
     )
     assert "1 change to apply" in dry_run.out
+
+
+@pytest.mark.parametrize(("options", "code"), [("-y", 10), ("-y -o json", 10), ("--dry-run", 12)])
+def test_replace_that_leaves_a_match_is_partial(run_commands: RunCommands, options: str, code: int) -> None:
+    (result,) = run_commands(f"record replace A {MAIL} 192.0.2.1 --zone a.shop {options}")
+    assert result.code == code
+    assert f"1 match keeps {MAIL}" in result.err
+
+
+@pytest.mark.parametrize("option", ["-y", "--dry-run"])
+def test_replace_that_can_change_no_match_fails(run_commands: RunCommands, option: str) -> None:
+    (result,) = run_commands(f"record replace A {BLUE} 192.0.2.1 --zone a.shop {option}")
+    assert result.code == ExitCode.DEGRADED
+    assert "! service www.a.shop" in result.out
+
+
+def test_replace_succeeds_when_nothing_is_left(run_commands: RunCommands) -> None:
+    results = run_commands(
+        f"record replace TXT {MAIL} 192.0.2.1 --word -y", f"record replace A {MAIL} 192.0.2.1 -y"
+    )
+    assert [result.code for result in results] == [0, 0]
+
+
+def test_replace_lists_matches_beyond_the_end_of_its_preview(
+    run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for module in ("node.cli.writes", "node.cli.commands.bulk"):
+        monkeypatch.setattr(f"{module}.CHANGES_SHOWN_MAX", 1)
+    (result,) = run_commands(f"record replace A {BLUE} 192.0.2.1 -y")
+    for zone in ZONES:
+        assert f"! service www.{zone}" in result.out + result.err
 
 
 def test_replace_a_word(run_commands: RunCommands, cluster: FakeCluster) -> None:

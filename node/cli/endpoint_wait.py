@@ -52,7 +52,8 @@ def wait_for_endpoints(session: Session, places: Iterable[tuple[str, str]], inde
         remarks.append(f"{label} is {'up and ' if endpoint.verdict == 'up' else ''}{state}")
     confirm_changes(session, index, zones)
     if not session.unconfirmed:
-        session.remark("\n".join(dict.fromkeys(remarks)))
+        for remark in dict.fromkeys(remarks):
+            session.remark(remark)
 
 
 def _is_ready(service: ServiceRow, endpoint: EndpointRow) -> bool:

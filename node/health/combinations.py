@@ -53,8 +53,25 @@ def adapt_priorities(service: Service, before: Service) -> Service:
         return with_priorities_by_order(service)
     if _uses_priorities(service):
         return service
-    endpoints = tuple(msgspec.structs.replace(endpoint, priority=1) for endpoint in service.endpoints)
+    # The order keeps the ranks, so that the primary is the same after a change back.
+    ranked = sorted(service.endpoints, key=lambda endpoint: endpoint.priority)
+    endpoints = tuple(msgspec.structs.replace(endpoint, priority=1) for endpoint in ranked)
     return msgspec.structs.replace(service, endpoints=endpoints)
+
+
+def describe_lost_groups(service: Service, before: Service) -> str:
+    """Warn if ``adapt_priorities`` has reset priorities that endpoints shared, which their order cannot express."""
+    priorities = {endpoint.priority for endpoint in before.endpoints}
+    if (
+        not _uses_priorities(before)
+        or _uses_priorities(service)
+        or not 1 < len(priorities) < len(before.endpoints)
+    ):
+        return ""
+    return (
+        "the priorities are removed, and endpoints that shared one would each get their own in active-standby mode; "
+        "to go back, undo this change"
+    )
 
 
 def next_priority(service: Service) -> int:

@@ -2,11 +2,11 @@
 
 from typing import Annotated
 
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import UNSET, Struct, UnsetType, field
 
 from node.api_types.field_types import doc
 from node.api_types.services import MaintenanceRow, OverrideRow
-from node.api_types.writes import Written
+from node.api_types.writes import IsPartial, Skipped, Written
 from node.health.endpoint_texts import label_with_address
 
 MAINTENANCE_S = 3_600
@@ -34,6 +34,8 @@ class OverridesChanged(Written):
 
     endpoints: list[ChangedEndpoint]
     cached_s: Annotated[int, doc("seconds until resolvers have forgotten the former answers")]
+    skipped: Skipped = field(default_factory=dict)
+    is_partial: IsPartial = False
 
 
 class MaintenanceChanged(Written):

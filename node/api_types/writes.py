@@ -18,6 +18,9 @@ class Written(Struct):
 
 Selected = Annotated[list[str], doc("the zones, services or endpoints that a write with selectors is for")]
 Skipped = Annotated[dict[str, str], doc("the matches of its patterns that it leaves out, each with the reason")]
+IsPartial = Annotated[
+    bool, doc("whether it has skipped a match whose earlier override it would end or shorten")
+]
 
 
 class SelectionWritten(Written):
@@ -25,6 +28,8 @@ class SelectionWritten(Written):
 
     selected: Selected
     skipped: Skipped
+    is_partial: IsPartial = False
+    notes: Annotated[dict[str, str], doc("what some of the selected objects lose, such as tags")] = {}
 
 
 class MissingAddresses(msgspec.Struct, frozen=True):

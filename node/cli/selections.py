@@ -29,7 +29,9 @@ def write_selection(session: Session, method: str, path: str, body: Json, *, nou
     """Make the change at once, as in an emergency, and list its objects. Raises ``Failure``."""
     reply = _write(session, method, path, body)
     if session.out.is_for_people:
-        show_first(session.out, [f"  {name}" for name in reply["selected"]])
+        show_first(
+            session.out, [f"  {name}   {reply['notes'].get(name, '')}".rstrip() for name in reply["selected"]]
+        )
         show_skipped(session.out, reply["skipped"])
     _report(session, reply, noun, verb)
     return reply
@@ -59,7 +61,7 @@ def _write(session: Session, method: str, path: str, body: Json) -> Json:
     with show_progress("Making the change"):
         reply = session.client.write(method, path, body)
     # A node that answers a retry may know only the result.
-    return {"selected": [], "skipped": {}} | reply
+    return {"selected": [], "skipped": {}, "is_partial": False, "notes": {}} | reply
 
 
 def _report(session: Session, reply: Json, noun: str, verb: str) -> None:

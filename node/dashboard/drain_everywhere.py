@@ -1,17 +1,22 @@
 """The offers to drain a server in all its services, and to undrain it in all."""
 
-from collections.abc import Collection, Iterable, Mapping
+import math
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from node.api.auth.authorization import needed_scopes
 from node.api.http.http_types import Identity, Proposal, Request
 from node.api.http.problem_details import Problem
+from node.api.v1.earlier_overrides import describe_skipped, explain_cut, find_cut_overrides
 from node.api.v1.overrides import find_endpoints, without_covered
 from node.api.v1.responses import write_response
+from node.api.v1.selected_writes import all_skipped_problem
+from node.api_types.times import format_time
 from node.dashboard.results import redirect_with_message
 from node.health.selection import WITHDRAWN
 from node.health.service import Override
 from node.health.terms import OverrideKind
+from node.state.changes.service_kinds import OVERRIDE
 from node.state.endpoints import effective_overrides, endpoint_names
 from node.state.event_values import format_some
 from node.state.model.command_types import ClearOverrides, EndpointKey, SetOverrides
@@ -27,6 +32,8 @@ class DrainOffer(NamedTuple):
     """The other services of a drained server."""
 
     address: str
+    drain: Override
+    """The drain whose end and reason the others get."""
     remaining: list[EndpointKey]
     """The server's endpoints that are not drained.
 
@@ -51,6 +58,8 @@ class UndrainOffer(NamedTuple):
     drained: list[EndpointKey]
     permitted: tuple[EndpointKey, ...]
     """Where the client may end it."""
+    longest: Override | None
+    """The drain that ends last. Further drains of the server get its end and reason."""
 
     def describe(self) -> str:
         """Return the sentence that names the services."""
@@ -64,15 +73,16 @@ def find_undrain_offer(state: State, identity: Identity, addresses: Collection[s
 
 
 def _select_drains(state: State, identity: Identity, keys: Iterable[EndpointKey]) -> UndrainOffer:
-    drained = [
-        key for key in keys if _override_kind(dict(state.services[key.fqdn].overrides), key.address) == "drain"
-    ]
-    return UndrainOffer(drained, tuple(key for key in drained if _may_drain(state, identity, key)))
+    overrides = ((key, OVERRIDE.find(state, (key.fqdn, key.address))) for key in keys)
+    drains = {key: override for key, override in overrides if override and override.kind == "drain"}
+    permitted = tuple(key for key in drains if _may_drain(state, identity, key))
+    longest = max(drains.values(), key=lambda drain: (drain.until_ms or math.inf, drain.index), default=None)
+    return UndrainOffer(list(drains), permitted, longest)
 
 
-def propose_undrain(state: State, identity: Identity, patterns: list[str]) -> Proposal:
+def propose_undrain(state: State, request: Request, patterns: list[str]) -> Proposal:
     """End the drains of the endpoints that match, where the client may. Forced verdicts stay. Raises ``Problem``."""
-    offer = _select_drains(state, identity, find_endpoints(state, patterns))
+    offer = _select_drains(state, request.identity, find_endpoints(state, patterns))
     if not offer.permitted:
         raise Problem("conflict", "none of these endpoints has a drain that you can end")
     return Proposal(ClearOverrides(offer.permitted, ("drain",)), write_response)
@@ -94,7 +104,8 @@ def find_drain_offer(state: State, identity: Identity, stored: ServiceState, add
         for key in without_covered(state, keys)
         if _override_kind(effective_overrides(state.services[key.fqdn]), address) not in left_out
     ]
-    return DrainOffer(address, remaining, tuple(key for key in remaining if _may_drain(state, identity, key)))
+    permitted = tuple(key for key in remaining if _may_drain(state, identity, key))
+    return DrainOffer(address, effective_overrides(stored)[address], remaining, permitted)
 
 
 def _override_kind(overrides: Mapping[str, Override], address: str) -> OverrideKind | None:
@@ -125,6 +136,31 @@ def propose_drain_everywhere(
     if not offer.permitted:
         raise Problem("conflict", f"there is no other service in which you can drain {label}")
 
-    command = SetOverrides(offer.permitted, "drain", effective_overrides(stored)[address].until_ms)
-    message = f"{label} drained in {pluralize(len(offer.permitted), 'more service')}."
+    command = _drain_others(state, request, offer.permitted, offer.drain.until_ms)
+    message = f"{label} drained in {pluralize(len(command.endpoints), 'more service')}."
     return Proposal(command, lambda _state, accepted: redirect_with_message(next_path, accepted.index, message))
+
+
+def propose_server_drain(state: State, request: Request, patterns: list[str]) -> Proposal:
+    """Drain the endpoints that match and are not drained, until their other drains end. Raises ``Problem``."""
+    keys = find_endpoints(state, patterns)
+    drains = _select_drains(state, request.identity, keys)
+    drained = set(drains.drained)
+    remaining = [key for key in without_covered(state, keys) if key not in drained]
+    if not remaining:
+        raise Problem("conflict", "this server is already drained in all its services")
+    until_ms = drains.longest.until_ms if drains.longest else 0
+    if until_ms:
+        request.warnings.append(
+            f"the new drains end at {format_time(until_ms)}, like the one that the server has"
+        )
+    return Proposal(_drain_others(state, request, remaining, until_ms), write_response)
+
+
+def _drain_others(state: State, request: Request, keys: Sequence[EndpointKey], until_ms: int) -> SetOverrides:
+    """Return the drain of those endpoints whose force it would not end, and warn of the others. Raises ``Problem``."""
+    cut = find_cut_overrides(state, [SetOverrides(tuple(keys), "drain", until_ms)])
+    if len(cut) == len(keys):
+        raise all_skipped_problem("all endpoints keep their earlier overrides", explain_cut(cut))
+    request.warnings += describe_skipped(explain_cut(cut))
+    return SetOverrides(tuple(key for key in keys if key not in cut), "drain", until_ms)

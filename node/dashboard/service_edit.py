@@ -18,6 +18,7 @@ from node.api.v1.service_tests import plan_trial, run_trial
 from node.api_types.builders.services import full_row
 from node.api_types.probes import ServiceTestRow
 from node.dashboard import check_form
+from node.dashboard.failback_question import ask_before_early_return
 from node.dashboard.layout import form, page, render_page
 from node.dashboard.preview import call_api, read_fields
 from node.dashboard.results import redirect_after
@@ -315,7 +316,7 @@ def post_endpoint(context: ApiContext, request: Request) -> Reply:
         return redirect_after(_put_endpoint(context, request, stored, address), path, f"{address} saved.")
     if action == "remove":
         proposal = call_api(services.delete_endpoint, context, request, request.values)
-        return redirect_after(proposal, path, f"{address} removed.")
+        return ask_before_early_return(context, request, redirect_after(proposal, path, f"{address} removed."))
     return propose_override(context, request, address, path)
 
 

@@ -75,6 +75,12 @@ def describe_overrides(kinds: Iterable[OverrideKind]) -> str:
     return " and ".join(OVERRIDE_TEXTS.get(kind, kind) for kind in kinds)
 
 
+def describe_removed_tags(before: Iterable[str], after: Sequence[str]) -> str:
+    """Write ``tags removed: blue, web``; nothing if an endpoint keeps all its tags."""
+    removed = [tag for tag in before if tag not in after]
+    return f"tags removed: {', '.join(removed)}" if removed else ""
+
+
 def words_of(state: str) -> StateWords:
     """Return the words for a key of ``STATES``. An unknown state is shown as it is."""
     return _WORDS_BY_TEXT.get(state) or StateWords("◌", state.capitalize(), "", f"it is {state}")

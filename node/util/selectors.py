@@ -8,6 +8,11 @@ def has_wildcard(text: str) -> bool:
     return "*" in text or "?" in text
 
 
+def selects_endpoints(text: str) -> bool:
+    """Return whether the text can stand for several endpoints of a service, unlike an address or a name."""
+    return has_wildcard(text) or "/" in text or text.startswith(("tag:", "site:"))
+
+
 def is_address(text: str) -> bool:
     """Return whether the text is only an address or a network, which matches in every service."""
     try:

@@ -56,7 +56,7 @@ def iter_service_warnings(outcome: Outcome) -> Iterator[str]:
         if isinstance(step, ClearOverrides):
             yield from _iter_waiting_warnings(state, step)
         if isinstance(step, SetOverrides) and step.kind != "up":
-            # It is allowed to drain the last IPv4 endpoint while an IPv6 one is healthy, but most clients then fail.
+            # One family may be left without an address: IPv6 by any drain, and IPv4 with ``allow_empty``.
             for stored in filter(None, map(state.services.get, dict.fromkeys(step.own_services()))):
                 texts = describe_families(stored, stored.published)
                 yield from (f"{format_name(stored.service.fqdn)}: {text}" for text in texts)

@@ -11,14 +11,22 @@ from node.api.http.http_types import Reply, Request
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import read_model
 from node.api.http.routes import ALLOW_EMPTY, Route
+from node.api.v1.earlier_overrides import (
+    describe_override,
+    find_cut_overrides,
+    label_endpoint,
+    without_repetitions,
+)
 from node.api.v1.models import OPERATIONS_MAX, BatchOperation
 from node.api.v1.overrides import MaintenanceBody, TimedBody
 from node.api.v1.selected_writes import AgreedPlan, SelectedWrite, SelectionBody, all_skipped_problem, path_of
 from node.api.v1.selectors import Selector, matching_keys, require_matching_endpoints, select_services
 from node.api_types.writes import SelectionWritten
+from node.health.endpoint_texts import describe_removed_tags
 from node.health.service import Endpoint, find_endpoint
-from node.state.model.command import PutEndpoint
-from node.state.model.command_types import EndpointKey
+from node.state.event_values import format_some
+from node.state.model.command import PutEndpoint, Step
+from node.state.model.command_types import EndpointKey, SetOverrides
 from node.state.state import State
 from node.util.fields import to_data
 from node.zone.name import format_name
@@ -115,15 +123,13 @@ def post_endpoints(context: ApiContext, request: Request) -> Reply:
             operation = BatchOperation("PUT", path, to_data(endpoint) | body.settings, condition)
         else:
             operation = BatchOperation("DELETE", path, None, condition)
-        (step,) = write.plan(_label(key), operation)
+        (step,) = write.plan(label_endpoint(key), operation)
         if not isinstance(step, PutEndpoint) or step.endpoint != endpoint:
-            write.add(_label(key), (step,))
+            write.add(label_endpoint(key), (step,))
             guarded.add(key.fqdn)
+        if isinstance(step, PutEndpoint) and (note := describe_removed_tags(endpoint.tags, step.endpoint.tags)):
+            write.notes[label_endpoint(key)] = note
     return write.propose(body.plan)
-
-
-def _label(key: EndpointKey) -> str:
-    return f"{format_name(key.fqdn)}/{key.address}"
 
 
 def _select_endpoints(
@@ -141,7 +147,7 @@ def _select_endpoints(
             continue
         host = dict(stored.endpoints)[key.address].host
         if EndpointKey(key.fqdn, host) not in keys:
-            skipped[_label(key)] = f"it is an address of {host}" if host else "it was replaced"
+            skipped[label_endpoint(key)] = f"it is an address of {host}" if host else "it was replaced"
     if not endpoints:
         raise all_skipped_problem("no match is an endpoint of its own", skipped)
     return endpoints
@@ -157,7 +163,10 @@ def _select_endpoints(
     accepts_zone_scopes=True,
 )
 def post_failovers(context: ApiContext, request: Request) -> Reply:
-    """Start or end a failover of many services, all or nothing."""
+    """Start or end a failover of many services, all or nothing.
+
+    A start skips a service in which it would end or shorten an override, unless the service is named exactly.
+    """
     body = read_model(FailoversBody, request)
     write = SelectedWrite(context, request, "services")
     state = write.state
@@ -169,16 +178,40 @@ def post_failovers(context: ApiContext, request: Request) -> Reply:
             steps = write.plan(label, BatchOperation("DELETE", path))
             write.add(label, steps, present=steps)  # a force that is set after the preview must not end unseen
         elif is_named or any(matching_keys(state.services[fqdn], body.to)):
+            operation = BatchOperation("PUT", path, {"to": body.to, "for_s": body.for_s})
             write.add(
-                label, write.plan(label, BatchOperation("PUT", path, {"to": body.to, "for_s": body.for_s}))
+                label, write.plan(label, operation) if is_named else _plan_matched(write, label, operation)
             )
         else:
             write.skipped[label] = f"it has no endpoint {body.to}"
-    if len(write.skipped) == len(services):
+    if len(write.skipped) == len(services) and not write.is_partial:
         raise Problem(
             "not_found", f"none of these services has an endpoint {body.to}", "qdns endpoint list -o wide"
         )
     return write.propose(body.plan)
+
+
+def _plan_matched(write: SelectedWrite, label: str, failover: BatchOperation) -> tuple[Step, ...]:
+    """Return the steps for a service that only a selector matches; none if it is skipped for an earlier override."""
+    state = write.state
+    try:
+        steps = write.plan(label, failover)
+    except Problem as problem:
+        if problem.code != "conflict":  # that is the refusal to end a drain
+            raise
+        reason = problem.detail.removeprefix(f"{label}: ").removeprefix(f"{label}/")
+    else:
+        cut = find_cut_overrides(state, steps)
+        if not cut:
+            return tuple(
+                without_repetitions(state, step) if isinstance(step, SetOverrides) else step for step in steps
+            )
+        reason = format_some(
+            [f"{key.address} is {describe_override(override)}" for key, override in cut.items()]
+        )
+    write.skipped[label] = reason
+    write.is_partial = True
+    return ()
 
 
 @Route(

@@ -67,6 +67,8 @@ class SelectedWrite:
         self._bytes = 0
         self._digest = hashlib.blake2b(digest_size=8)
         self.skipped: dict[str, str] = {}
+        self.is_partial = False
+        self.notes: dict[str, str] = {}
 
     def plan(
         self, label: str, operation: BatchOperation, query: dict[str, str] | None = None
@@ -133,6 +135,7 @@ class SelectedWrite:
             raise Problem("precondition", "the cluster changed since the plan was made", "make the plan again")
         outcome: Row = {"selected": list(self._steps), "skipped": self.skipped}
         preview: Row = outcome | {"plan": digest}
+        outcome |= {"is_partial": self.is_partial, "notes": self.notes}
         if not self._steps:
             if self._request.is_dry_run:
                 return json_response(DryRun(changed=False, **preview), state.index)

@@ -21,7 +21,7 @@ from node.state.endpoints import iter_endpoints
 from node.state.model.command_types import EndpointKey
 from node.state.state import ServiceState, State
 from node.util.cancellation import until_cancelled
-from node.util.selectors import has_wildcard, is_address
+from node.util.selectors import has_wildcard, is_address, selects_endpoints
 from node.util.text import PATTERN_CHARACTERS_MAX, Glob
 from node.zone.name import BadName, Name, format_name, from_text, try_encode_labels
 from node.zone.zone import sort_names
@@ -104,6 +104,15 @@ def split_selector(state: State, selector: str) -> tuple[list[ServiceState], str
             'write it like "www.example.org/192.0.2.*"',
         )
     return [state.services[fqdn] for fqdn in _match_names(state.services, service_pattern)], endpoint_pattern
+
+
+def names_endpoint(state: State, selector: str) -> bool:
+    """Return whether a selector of endpoints has the name of one service, and the address or name of an endpoint."""
+    if is_address(selector):
+        return False
+    _, endpoint_pattern = split_selector(state, selector)
+    service_pattern = selector.removesuffix(f"/{endpoint_pattern}")
+    return _find_exact(state.services, service_pattern) is not None and not selects_endpoints(endpoint_pattern)
 
 
 def require_matching_endpoints(state: State, selector: str) -> list[EndpointKey]:

@@ -29,6 +29,7 @@ from node.cli.errors import (
     os_reason,
     usage,
 )
+from node.cli.failback_question import confirm_early_return
 from node.cli.first_results import confirm_new_check, show_first_results
 from node.cli.main import Command
 from node.cli.options import allow_empty_option, complete_services
@@ -233,6 +234,8 @@ class _ServiceEdit:
     def write(self, value: Json) -> Json:
         has_new_check = value.get("healthcheck") != self.before["healthcheck"]
         self.test = confirm_new_check(self.session, self.row, value) if has_new_check else None
+        if value.get("endpoints") != self.before["endpoints"]:
+            confirm_early_return(self.session, "PUT", self.path, value)
         reply = self.session.client.write("PUT", self.path, value, unchanged_since=self.row.index)
         self.has_new_check = has_new_check
         return reply

@@ -32,6 +32,12 @@ class Model:
         self.end(addresses, *(("drain", "down") if kind == "up" else ("up",)))
         self.is_timed |= {(address, kind): is_timed for address in addresses}
 
+    def would_cut(self, address: str, kind: str, is_timed: bool) -> bool:
+        """Return whether a selector skips the address."""
+        replaced = ("drain", "down") if kind == "up" else ("up",)
+        is_shortened = is_timed and self.is_timed.get((address, kind)) is False
+        return is_shortened or any(address in self.having(other) for other in replaced)
+
     def release(self, addresses: set[str]) -> None:
         if addresses & (self.having("drain") | self.met_drain):
             self.met_drain |= addresses
@@ -53,13 +59,17 @@ def play_command(api: Api, model: Model, rng: random.Random) -> None:
     match rng.choice(["drain", "force-up", "force-down", "release", "force-auto", "failover", "auto", "timer"]):
         case "drain" | "force-up" | "force-down" as action:
             api.call("POST", f"/v1/overrides{query}", json=body | timer | {"action": action}).raise_for_status()
-            model.add(named, action.removeprefix("force-"), is_timed)
+            kind = action.removeprefix("force-")
+            skipped = {key for key in named if pattern == "*" and model.would_cut(key, kind, is_timed)}
+            model.add(named - skipped, kind, is_timed)
         case "release":
             api.call("POST", f"/v1/overrides{query}", json=body | {"action": "release"}).raise_for_status()
             model.release(named)
         case "force-auto":
             api.call("POST", f"/v1/overrides{query}", json=body | {"action": "force-auto"})
             model.end(named, "up", "down")
+        case "failover" if pattern == "*" and named == model.having("drain"):
+            assert api.put(f"{PATH}/failover{query}", json={"to": pattern} | timer).status_code == 409
         case "failover":
             api.put(f"{PATH}/failover{query}", json={"to": pattern} | timer).raise_for_status()
             model.end(named - model.having("drain") or named, "drain")

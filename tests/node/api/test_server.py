@@ -260,7 +260,7 @@ def test_stream_has_only_matching_events(cluster: FakeCluster, query: str) -> No
             lines = stream.aiter_lines()
             await next_block(lines)
             cluster.do(DeleteEndpoint(WWW, "192.0.2.10"))  # its last event is zone.changed
-            cluster.do(DeleteEndpoint(WWW, "192.0.2.11"))
+            cluster.do(DeleteEndpoint(WWW, "2001:db8::12"))
             kinds = [json.loads((await next_block(lines))["data"])["kind"] for _ in range(3)]
             assert kinds == ["service.changed", "service.records_changed", "service.changed"]
 
@@ -290,7 +290,7 @@ def test_stream(cluster: FakeCluster) -> None:
             await next_block(lines)
             assert json.loads((await next_block(lines))["data"])["kind"] == "service.records_changed"
             assert await next_block(lines) == last
-        cluster.do(DeleteEndpoint(WWW, "192.0.2.11"))
+        cluster.do(DeleteEndpoint(WWW, "2001:db8::12"))
         resume = accept | {"Last-Event-ID": last["id"]}
         async with client.stream("GET", "/v1/events", headers=resume) as stream:
             lines = stream.aiter_lines()

@@ -470,7 +470,7 @@ def test_external_hosts_keep_drains_and_limits(
     monkeypatch.setattr("node.api.dispatch.add_first_addresses", look_up)
     service = make_service(host, when_down="fallback", fallback=(HostName(fallback),))
     do(api, DeleteService(WWW), PutService(service, limited=(fallback,), first_addresses=first))
-    do(api, SetOverrides((EndpointKey(WWW, "192.0.2.10"),), "drain"))
+    api.cluster.do(SetOverrides((EndpointKey(WWW, "192.0.2.10"),), "drain"), allow_empty=True)
     saved = back_up(api)
     delete(api)
     restore(api, saved)

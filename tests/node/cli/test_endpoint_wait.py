@@ -225,3 +225,24 @@ def test_next_heartbeat_may_take_a_lease(
     assert [
         result.code for result in run_commands("service set www.example.org --check push://60s", CREATE)
     ] == [0, 0]
+
+
+def test_each_endpoint_has_its_own_line(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    cluster.vote("192.0.2.11", True)
+    (result,) = run_commands(
+        "endpoint undrain www.example.org/192.0.2.10 www.example.org/192.0.2.11 --wait all"
+    )
+    assert "192.0.2.10 is up and in DNS\n192.0.2.11 is up and in DNS\n" in result.out
+
+
+def test_partial_drain_still_waits_for_caches(
+    run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.cli.cache_wait.sleep", lambda *_arguments: None)
+    *_, result = run_commands(
+        "service create db.example.org 192.0.2.1 192.0.2.2 198.51.100.1 --check none",
+        "endpoint drain db.example.org/192.0.2.1",
+        "endpoint drain db.example.org/192.0.2.* --for 1h --wait expired",
+    )
+    assert "Caches have forgotten the old answers" in result.out
+    assert result.code == 10

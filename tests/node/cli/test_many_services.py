@@ -176,3 +176,27 @@ def test_address_of_a_host_name_is_skipped(run_commands: RunCommands) -> None:
     assert "no match is an endpoint of its own" in only.err
     assert f"! shop.a.shop/{BLUE}   skipped: it is an address of www.a.shop" in changed.out
     assert "3 endpoints changed; 1 skipped" in changed.out
+
+
+@pytest.mark.parametrize("place", ["*.shop/tag:blue", f"www.a.shop/{BLUE}"])
+def test_set_shows_the_tags_that_it_removes(run_commands: RunCommands, place: str) -> None:
+    (result,) = run_commands(f"endpoint set {place} --tag blue --tag rack7")
+    assert f"www.a.shop/{BLUE} " in result.out
+    assert "tags removed: web" in result.out
+
+
+def test_mode_and_back_keeps_the_primary(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    *_, changed, _ = run_commands(
+        "endpoint set www.a.shop/tag:blue --priority 3",
+        "service set www.a.shop --mode active-active",
+        "service set www.a.shop --mode active-standby",
+    )
+    assert changed.err == ""
+    assert published(cluster) == [GREEN, BLUE, BLUE]
+
+
+def test_change_of_the_mode_warns_of_shared_priorities(run_commands: RunCommands) -> None:
+    _, changed = run_commands(
+        "endpoint create www.a.shop/2001:db8::1 --priority 1", "service set www.a.shop --mode active-active"
+    )
+    assert "endpoints that shared one would each get their own" in changed.err

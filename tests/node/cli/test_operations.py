@@ -42,7 +42,7 @@ def test_drain(qdns: Qdns, serve: Serve) -> None:
         "Endpoint www.example.com/192.0.2.10 drained: out of DNS\n"
         "Endpoint www.example.com/192.0.2.11 drained: out of DNS\n"
         "clients notice within about 5 seconds (TTL)\n"
-        "ends 14:45:12\nundo: qdns endpoint undrain 'www.example.com/192.0.2.1*'\n"
+        "ends 14:45:12\nundo: qdns undo 48230\n"
     )
     (request,) = node.writes
     assert request.body == {"endpoints": ["www.example.com/192.0.2.1*"], "action": "drain", "for_s": 1800.0}

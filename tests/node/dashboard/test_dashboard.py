@@ -119,11 +119,11 @@ def test_form_errors(api: Api) -> None:
         assert refused.status_code >= 400
         assert sentence in text(refused.text).replace("&#39;", "'")
     assert api.cluster.state.index == index
-    for address in ("192.0.2.10", "192.0.2.11"):
+    for address in ("192.0.2.10", "2001:db8::12"):
         send(api, SERVICE, action="drain", endpoint=address, reason="r")
-    last = send(api, SERVICE, action="drain", endpoint="2001:db8::12", reason="r")
+    last = send(api, SERVICE, action="drain", endpoint="192.0.2.11", reason="r")
     assert last.status_code == 409
-    more = {"action": "drain", "endpoint": "2001:db8::12", "reason": "r", "allow_empty": "on"}
+    more = {"action": "drain", "endpoint": "192.0.2.11", "reason": "r", "allow_empty": "on"}
     assert send(api, SERVICE, **more).status_code == 303
 
 
@@ -317,9 +317,8 @@ def test_nodes_fold_away_the_numbers_of_raft(api: Api) -> None:
 
 
 def test_long_reason_is_cut_with_a_warning_after_a_question(api: Api) -> None:
-    for address in ("192.0.2.10", "192.0.2.11"):
-        send(api, SERVICE, action="drain", endpoint=address)
-    drain = {"action": "drain", "endpoint": "2001:db8::12"}
+    send(api, SERVICE, action="drain", endpoint="192.0.2.10")
+    drain = {"action": "drain", "endpoint": "192.0.2.11"}
     question = send(api, SERVICE, **drain, reason="x" * 201)
     (repeated,) = re.findall(r'name="reason"[^>]*>\n([^<]*)<', question.text)
     reply = send(api, SERVICE, **drain, reason=repeated, allow_empty="on")

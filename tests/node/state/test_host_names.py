@@ -110,7 +110,8 @@ def test_family_limits_the_addresses(cluster, target):
     cluster.do(record("records.example.com", "AAAA", six))
     cluster.do(unchecked("pool.example.com", ONE, six))
     for family, expected in (("ipv4", (ONE,)), ("both", (ONE, six)), ("ipv6", (six,))):
-        cluster.do(replace(unchecked(WWW, target, family=family), first_addresses=((LB, (ONE, six)),)))
+        command = replace(unchecked(WWW, target, family=family), first_addresses=((LB, (ONE, six)),))
+        cluster.do(command, allow_empty=family == "ipv6")
         assert published_addresses(cluster.state.services[from_text(WWW)]) == expected
         cluster.agree(WWW, f"{ONE} {six}")
         assert published_addresses(cluster.state.services[from_text(WWW)]) == expected

@@ -239,7 +239,9 @@ def test_fallback_gives_the_a_records_beside_a_standby_without_ipv4() -> None:
 def test_fallback_leaves_with_the_last_ipv4_endpoint() -> None:
     cluster = make_cluster((ONE, ONE_V6), **WITH_FALLBACK)
     cluster.cast(ONE, False)
-    cluster.do(PutService(replace(stored(cluster).service, endpoints=(Endpoint(IpAddress(ONE_V6)),))))
+    cluster.do(
+        PutService(replace(stored(cluster).service, endpoints=(Endpoint(IpAddress(ONE_V6)),))), allow_empty=True
+    )
     assert cluster.published == (ONE_V6,)
 
 

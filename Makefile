@@ -15,20 +15,23 @@ DIST ?= dist
 # Keep compiled modules: without them each start of a node takes a second longer.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: check fmt lint types imports docs test test-all durations check-readme check-live check-failures check-release check-deploy faults soak sim fuzz native openapi bench run lock dist clean
+.PHONY: help check fmt lint types imports docs test test-all durations check-readme check-live check-failures check-release check-deploy faults soak sim fuzz native openapi bench run lock dist clean
 
 check: lint  ## run all checks that must pass before a commit
 	$(MAKE) --no-print-directory -j3 types imports docs test-all
+
+help:  ## list these targets
+	@awk -F':.*## ' '/^[a-z-]+:.*## / { printf "%-15s %s\n", $$1, $$2 }' Makefile
 
 fmt:  ## format the code, and apply the linter's fixes
 	$(PYTHON) -m ruff format .
 	$(PYTHON) -m ruff check --fix .
 
-lint:
+lint:  ## check the format, and run the linter
 	$(PYTHON) -m ruff format --check .
 	$(PYTHON) -m ruff check .
 
-types:
+types:  ## check the types with mypy
 	$(PYTHON) -m mypy
 
 imports:  ## check that no package imports one of a higher level
@@ -91,7 +94,7 @@ openapi:  ## test the API with requests generated from its OpenAPI description
 native:  ## build the compiled reader; this needs a C compiler
 	$(PYTHON) scripts/build_native.py
 
-bench:
+bench:  ## run the benchmarks
 	$(PYTHON) -m scripts.bench
 
 run:  ## start one node with the demo
@@ -107,5 +110,5 @@ lock:  ## pin the libraries after a change of pyproject.toml; newer ones: make l
 dist:  ## build the files of a release: source archive, wheel, Debian package, checksums
 	$(PYTHON) -m scripts.build_dist --output $(DIST)
 
-clean:
+clean:  ## delete what builds and checks have left
 	rm -rf build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache

@@ -125,3 +125,11 @@ def test_tests_of_the_rules_exist(test_id: str) -> None:
     path, _, function = test_id.partition("[")[0].partition("::")
     assert (ROOT / path).exists()
     assert not function or f"def {function}(" in (ROOT / path).read_text()
+
+
+@pytest.mark.parametrize("kind", SKIPS)
+def test_skipped_tests_are_listed(kind: str, tmp_path: Path) -> None:
+    (tmp_path / "test_it.py").write_text(f"import pytest\n{SKIPS[kind]}\n")
+    (tmp_path / "test_other.py").write_text("def test_other(): pass\n")
+    run_pytest("forbidden_skips", tmp_path, "--list-skipped=list", QDNS_FORBID_SKIPS="")
+    assert (tmp_path / "list").read_text() == ("test_it.py\n" if kind == "module" else "test_it.py::test_it\n")

@@ -1,9 +1,25 @@
-"""A pytest plug-in: with ``QDNS_FORBID_SKIPS=1``, as in ``.ci/run``, a skipped test or module fails."""
+"""A pytest plug-in: with ``QDNS_FORBID_SKIPS=1``, as in ``.ci/run``, a skipped test or module fails.
+
+With ``--list-skipped``, the skipped ones are written to a file, so that a user with more rights can run them.
+"""
 
 import os
 from collections.abc import Generator
+from pathlib import Path
 
 import pytest
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption(
+        "--list-skipped", type=Path, help="write the skipped test functions and modules to this file"
+    )
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
+    if path := config.getoption("list_skipped"):
+        functions = {report.nodeid.partition("[")[0] for report in terminalreporter.stats.get("skipped", ())}
+        path.write_text("".join(f"{function}\n" for function in sorted(functions)))
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)

@@ -27,11 +27,12 @@ from node.cluster.lease_followers import FollowerLimits, find_follower_limits
 from node.state.model.command import ExpireLeases, LeasePeriod
 from node.state.publishers import find_publisher, has_publisher_in, lacks_addresses, record_values
 from node.state.state import Changed, State
+from node.state.zone_queries import keeps_referral
 from node.util.tasks import is_pending
 from node.util.timers import next_period
 from node.zone.dnssec.signer import Signer
 from node.zone.lease import SUBTREE, LeaseKey, without_record
-from node.zone.name import Name, iter_ancestors
+from node.zone.name import ROOT, Name, iter_ancestors
 from node.zone.rrset import AAAA, CNAME, GENERATED_TYPES, NEGATIVE_TTL_LIMIT, NS, SOA, A, RRset, with_ttl_limit
 from node.zone.zone import Replacement, Zone, with_served_rrsets
 from raft.proposal import Outcome
@@ -95,6 +96,10 @@ class LeaseAwareZones:
         """The replicated zones and their signers, with the adjusted zones that are served in their place."""
         self._shown: tuple[State, Zones] | None = None
         self._unserved: dict[Name, Zone] = {}
+        self._unserved_tables: tuple[object, object] = (None, None)
+        """The tables of the State from which ``_unserved`` was made."""
+        self._referred: set[Name] = set()
+        """The unserved zones that are left out, so that their parents answer with the delegation."""
         self._leader: tuple[int, str] | None = None
         self._has_caught_up = False
         self._has_leader = False
@@ -113,8 +118,11 @@ class LeaseAwareZones:
         ):
             affected = {*self._limited, *self._followers, *(lack.zone for lack in self._lacks.values())}
             changed = {name: self._served(state, state.zones[name]) for name in affected if name in state.zones}
-            changed |= self._empty_zones(state, shown[0] if shown else None)
-            shown = self._shown = (state, state.zones.update(changed) if changed else state.zones)
+            changed |= self._empty_zones(state)
+            zones = state.zones.update(changed) if changed else state.zones
+            for name in self._referred:
+                zones = zones.delete(name) if name in zones else zones
+            shown = self._shown = (state, zones)
         return shown[1]
 
     def subscribe(self, listener: Listener) -> None:
@@ -153,6 +161,8 @@ class LeaseAwareZones:
     def state_changed(self, state: State, changed: Changed | None) -> None:
         """Called in the event loop for each change of the State."""
         places = self._read_all(state) if changed is None else self._read_changes(state, changed)
+        if (switched := self._follow_referrals(state, changed)) and changed is not None:
+            changed = msgspec.structs.replace(changed, zones=tuple(dict.fromkeys((*changed.zones, *switched))))
         self._notify(changed, places)
 
     def step(self) -> None:
@@ -374,13 +384,24 @@ class LeaseAwareZones:
 
     # --- zones to answer from --------------------------------------------------------------------
 
-    def _empty_zones(self, state: State, before: State | None) -> dict[Name, Zone]:
+    def _follow_referrals(self, state: State, changed: Changed | None) -> list[Name]:
+        """Update ``_referred``, and return the zones that have joined or left it."""
+        endings = (ROOT,) if changed is None else changed.zones
+        switched = [
+            name
+            for name in self._empty_zones(state).keys() | self._referred
+            if name.endswith(endings) and keeps_referral(state, name) != (name in self._referred)
+        ]
+        if switched:
+            self._referred.symmetric_difference_update(switched)
+            self._shown = None
+        return switched
+
+    def _empty_zones(self, state: State) -> dict[Name, Zone]:
         """Return an empty zone for each one that is not served: UDP workers leave its queries to ``respond``."""
-        if (
-            before is None
-            or before.catalogs is not state.catalogs
-            or before.secondary_zones is not state.secondary_zones
-        ):
+        catalogs, secondary_zones = self._unserved_tables
+        if catalogs is not state.catalogs or secondary_zones is not state.secondary_zones:
+            self._unserved_tables = (state.catalogs, state.secondary_zones)
             hidden = [
                 name
                 for name, secondary in state.secondary_zones.items()

@@ -21,10 +21,10 @@ from node.state.service_explanation import delivery_lines, describe_families, ex
 from node.state.service_health import assess_service
 from node.state.state import AliasState, Publisher, State
 from node.state.texts.problems import describe_transfer_problem
-from node.state.zone_queries import is_loaded, is_served
+from node.state.zone_queries import is_loaded, is_served, keeps_referral
 from node.util.addresses import read_plain
 from node.util.text import and_more, format_seconds, pluralize
-from node.zone.name import NAME_BYTES_MAX, Name, format_name, is_within, to_text
+from node.zone.name import NAME_BYTES_MAX, Name, format_name, is_within, iter_ancestors, to_text
 from node.zone.name_tree import NameNode
 from node.zone.rdata_text import rdata_to_text
 from node.zone.rrset import (
@@ -51,6 +51,9 @@ def explain(state: State, name: Name, type_: int, client: str = "", *, node: str
 
     If a response has one of several endpoints, the records are those of all, unless the client always gets the same.
     """
+    for above in iter_ancestors(name):
+        if keeps_referral(state, above):
+            state = msgspec.structs.replace(state, zones=state.zones.delete(above))
     home = zone_for(state.zones, name, type_)
     if home is not None and not is_served(state, home.name):
         return _explain_unserved(state, home.name, name, type_)

@@ -1,6 +1,7 @@
 """Questions about the zones of a State: who writes them, and which one is above which."""
 
 from node.state.state import State
+from node.zone.catalog import INVALID
 from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import AAAA, NS, A
 from node.zone.zone import Zone
@@ -78,3 +79,16 @@ def count_rrsets(state: State, zone: Zone) -> int:
     """Return the number of a zone's RRsets without the addresses that its ALIAS records have written."""
     names = () if zone.name in state.secondary_zones else zone.aliases
     return zone.rrset_count - sum(zone.get(name, type_) is not None for name in names for type_ in (A, AAAA))
+
+
+def keeps_referral(state: State, name: Name) -> bool:
+    """Return whether a secondary zone has had no transfer yet, so that the zone above answers with its delegation."""
+    secondary = state.secondary_zones.get(name)
+    if secondary is None or secondary.status != "empty":
+        return False
+    above = zone_above(state, name)
+    if above is None or not is_served(state, above.name):
+        return False
+    # A signed parent gets the name server of the placeholder, which leads to nobody.
+    cuts = (above.get(owner, NS) for owner in iter_ancestors(name) if len(owner) > len(above.name))
+    return any(cut is not None and not cut.disabled and cut.rdatas != (INVALID,) for cut in cuts)

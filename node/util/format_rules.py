@@ -95,3 +95,5 @@ audits_leases = _since(6)
 """Whether the audit log keeps the leases of changed records. An undo brought those records back for ever."""
 keeps_ttl_of_soa = _since(6)
 """Whether a zone's default TTL is stored apart from the TTL of its SOA, which limits that of negative responses."""
+knows_whose_name_servers = _since(6)
+"""Whether name servers inside their own zone are protected, and those that a limited client has borrowed are not."""

@@ -341,6 +341,9 @@ def _restored_rows(table: str, pairs: list[Any], content: State, index: int) -> 
         case "serial_policies" | "zone_metadata":
             _require_names(*(name for name, _ in pairs))
             return dict(pairs)
+        case "borrowed_servers":
+            _require_names(*(name for zone, servers in pairs for name in (zone, *servers)))
+            return dict(pairs)
         case "signing":
             return _restored_signing(pairs, content, index)
         case "class_maps" | "class_rrsets":

@@ -243,8 +243,8 @@ def test_comment_of_a_node_does_not_excuse_the_loss_of_ipv4(cluster: MemoryClust
 
 
 def test_limited_client_cannot_guess_the_address_of_a_node(cluster: MemoryCluster) -> None:
-    accept(cluster, change(f"ns1 A {OTHER}"), put_zone(SHOP, "ns.shop.example."))
-    accept(cluster, change(f"ns.shop.example. A {NODE}", zone=SHOP))
+    accept(cluster, change(f"ns1 A {OTHER}"), put_zone(SHOP, "ns.shop.example.", "ns2.shop.example."))
+    accept(cluster, change(f"ns.shop.example. A {NODE}", "ns2.shop.example. A 203.0.113.1", zone=SHOP))
     deletion = change("ns.shop.example. A", zone=SHOP)
     assert isinstance(try_entry(cluster, deletion).result, Refused)
     assert isinstance(
@@ -304,3 +304,92 @@ def test_new_default_ttl_leaves_the_name_servers_alone(cluster: MemoryCluster, f
     accept(cluster, PutZone(ZONE, replace(SETTINGS, default_ttl=60)))
     ttls = {rrset.type: rrset.ttl for rrset in cluster.state.zones[ZONE].nodes[ZONE].rrsets}
     assert ttls == {SOA: 60, NS: ttl}
+
+
+# --- name servers inside their own zone ---------------------------------------------------------------
+
+SHOP_NS = "ns1.shop.example."
+
+
+@pytest.fixture(name="imported")
+def _imported(cluster: MemoryCluster) -> MemoryCluster:
+    """Add a zone whose only name server has an address that the State does not know as a node's."""
+    accept(cluster, put_zone(SHOP, SHOP_NS), change(f"{SHOP_NS} A {OTHER}", zone=SHOP))
+    return cluster
+
+
+def test_only_name_server_inside_its_zone_keeps_its_address(imported: MemoryCluster) -> None:
+    assert "a name server of shop.example" in refusal(imported, change(f"{SHOP_NS} A", zone=SHOP))
+
+
+def test_format_5_does_not_know_that_name_server(imported: MemoryCluster) -> None:
+    imported.state = replace(imported.state, format=5)
+    accept(imported, change(f"{SHOP_NS} A", zone=SHOP))
+
+
+def test_zone_that_moves_to_our_servers_may_drop_its_former_one(imported: MemoryCluster) -> None:
+    accept(imported, BatchCommand((put_zone(SHOP, "ns1"), change(f"{SHOP_NS} A", zone=SHOP))))
+
+
+def test_one_of_two_name_servers_inside_the_zone_may_go(imported: MemoryCluster) -> None:
+    accept(
+        imported,
+        change(f"ns2.shop.example. A {OTHER}", zone=SHOP),
+        put_zone(SHOP, SHOP_NS, "ns2.shop.example."),
+    )
+    accept(imported, change(f"{SHOP_NS} A", zone=SHOP))
+
+
+def test_outside_server_inside_the_zone_does_not_replace_ours(cluster: MemoryCluster) -> None:
+    addresses = change(f"{SHOP_NS} A {NODE}", f"ns2.shop.example. A {OTHER}", zone=SHOP)
+    accept(cluster, put_zone(SHOP, SHOP_NS, "ns2.shop.example."), addresses)
+    assert "ns1.shop.example" in refusal(cluster, change(f"{SHOP_NS} A", zone=SHOP))
+
+
+# --- the name servers of limited clients --------------------------------------------------------------
+
+FIRM = from_text("firm.example")
+FIRM_WWW = "www.firm.example."
+
+
+def write_as_customer(cluster: MemoryCluster, command: Command, *zones: Name) -> None:
+    applied = try_entry(cluster, command, writable_zones=zones, has_small_budget=True)
+    assert isinstance(applied.result, Accepted)
+    cluster.state = applied.state
+
+
+@pytest.fixture(name="hoster")
+def _hoster(cluster: MemoryCluster) -> MemoryCluster:
+    """Add a zone whose web server has the address of the name server."""
+    accept(cluster, put_zone(FIRM, "ns1"), change(f"{FIRM_WWW} A {NODE}", zone=FIRM))
+    return cluster
+
+
+@pytest.mark.parametrize("command", [change(f"{FIRM_WWW} A", zone=FIRM), DeleteZone(FIRM)])
+def test_customer_pins_no_name_of_a_neighbour(hoster: MemoryCluster, command: Command) -> None:
+    write_as_customer(hoster, put_zone(SHOP, FIRM_WWW), SHOP)
+    hoster.state = restored(hoster.state)
+    accept(hoster, command)
+
+
+def test_customer_pins_a_name_in_another_of_her_zones(hoster: MemoryCluster) -> None:
+    write_as_customer(hoster, put_zone(SHOP, FIRM_WWW), FIRM, SHOP)
+    assert "shop.example" in refusal(hoster, change(f"{FIRM_WWW} A", zone=FIRM))
+
+
+def test_name_server_of_the_operator_stays_pinned_beside_a_customers(hoster: MemoryCluster) -> None:
+    accept(hoster, put_zone(SHOP, FIRM_WWW))
+    write_as_customer(hoster, put_zone(SHOP, FIRM_WWW, "ns.provider.net."), SHOP)
+    assert "shop.example" in refusal(hoster, change(f"{FIRM_WWW} A", zone=FIRM))
+
+
+def test_default_name_server_is_pinned_by_a_customers_zone(hoster: MemoryCluster) -> None:
+    write_as_customer(hoster, put_zone(SHOP, "ns1"), SHOP)
+    assert not hoster.state.borrowed_servers
+
+
+@pytest.mark.parametrize("command", [put_zone(SHOP, "ns1"), DeleteZone(SHOP)])
+def test_borrowed_name_server_is_forgotten(hoster: MemoryCluster, command: Command) -> None:
+    write_as_customer(hoster, put_zone(SHOP, FIRM_WWW), SHOP)
+    accept(hoster, command)
+    assert not hoster.state.borrowed_servers

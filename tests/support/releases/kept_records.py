@@ -5,7 +5,16 @@ import itertools
 from msgspec.structs import replace
 
 from node.state.apply.settings import FIRST_ZONE
-from node.state.model.command import BatchCommand, ChangeZone, DeleteZone, Member, PutService, PutZone, Seed
+from node.state.model.command import (
+    BatchCommand,
+    ChangeZone,
+    DeleteZone,
+    Entry,
+    Member,
+    PutService,
+    PutZone,
+    Seed,
+)
 from node.state.model.command_types import (
     AddRdatas,
     DeleteRRset,
@@ -18,7 +27,7 @@ from node.state.model.command_types import (
 )
 from node.state.model.settings_types import FirstZone
 from node.zone.lease import LeaseKey
-from node.zone.name import from_text
+from node.zone.name import from_text, to_text
 from node.zone.rrset import AAAA, CNAME, DS, A
 from tests.support.releases.files import KEYRING
 from tests.support.releases.histories import Recorder, make_backup, restore_commands
@@ -65,6 +74,27 @@ def record_name_servers() -> Recorder:
     log.try_each(*(BatchCommand((deletion, successor)) for successor in successors))
     log.require(successors[0], replace(deletion, accept_loss=True))
     log.do(ChangeZone(ZONE, (DeleteRRset(_NS1, AAAA),)))
+    return log
+
+
+def record_borrowed_servers() -> Recorder:
+    """Record name servers that a limited client has entered, and one inside its own zone."""
+    log = _with_first_zone()
+    www = from_text("www", ZONE)
+    own = from_text("ns", _SHOP)
+    at_www = PutZone(_SHOP, replace(SETTINGS, nameservers=(www,)))
+    deletion = ChangeZone(ZONE, (DeleteRRset(www, A),))
+    log.require(_put("www", "A", "192.0.2.53"))
+    log.try_each(deletion, after=[at_www])
+    log.do(Entry(at_www, log.now_ms, writable_zones=(_SHOP,), has_small_budget=True))
+    log.take_snapshot()
+    log.try_each(deletion, DeleteZone(_SHOP))
+
+    address = ChangeZone(_SHOP, (PutRRset(rrset(to_text(own), "A", "198.51.100.53")),))
+    log.require(address, PutZone(_SHOP, replace(SETTINGS, nameservers=(own,))))
+    deletion = ChangeZone(_SHOP, (DeleteRRset(own, A),))
+    moves = (BatchCommand((deletion, PutZone(_SHOP, settings))) for settings in (SETTINGS, _AT_PROVIDER))
+    log.try_each(deletion, *moves)
     return log
 
 

@@ -5,7 +5,7 @@ regular expression. Parsers that are slow even below these lengths have lower li
 passwords and ``$GENERATE``.
 """
 
-from node.api.http.http_types import REASON_HEADER, Request
+from node.api.http.http_types import REASON_HEADER, SHOWN_HARMS, Request
 from node.api.http.problem_details import Problem
 
 HEAD_CHARACTERS_MAX = 16 * 1024
@@ -13,7 +13,9 @@ HEAD_CHARACTERS_MAX = 16 * 1024
 FIELD_CHARACTERS_MAX = 64 * 1024
 """The limit for each string of a JSON body, and each field of a form."""
 DEPTH_MAX = 32
-_LONG_FIELDS = frozenset({"rdatas", "disabled_rdatas", "add", "remove", "targets", "file", "zone", "data"})
+_LONG_FIELDS = frozenset(
+    {"rdatas", "disabled_rdatas", "add", "remove", "targets", "file", "zone", "data", SHOWN_HARMS}
+)
 """Records, files and maps of classes may be longer. Their parsers have limits of their own.
 
 In the PowerDNS API, ``zone`` is a zone file. Elsewhere it is a name, whose parser checks the length first.

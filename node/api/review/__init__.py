@@ -6,6 +6,7 @@
 4. Otherwise the dispatcher tries the write on a copy of the State, and refuses a harm without ``accept_loss``.
 5. No gate opens for an override, a maintenance or a heartbeat: nobody is asked during an emergency.
 6. A risk that is already there is not asked about again.
+7. It makes no difference whether the write is a single command, a pattern, a file, an import, an undo or a restore.
 
 The review is not part of the log. If another write comes between the trial and the commit, a harm is only a warning.
 What must hold even then belongs into ``node.state.apply``.

@@ -26,8 +26,11 @@ def iter_secret_warnings(outcome: Outcome) -> Iterator[str]:
 def _iter_new_secrets(intent: Intent) -> Iterator[tuple[Name, str]]:
     """Yield the service and the header of each new secret.
 
-    A renewed one is no new risk, and neither is that of a renamed service.
+    A renewed one is no new risk. Neither is that of a renamed service, or one that an undo or a restore takes from the
+    audit log or a backup.
     """
+    if intent.request.brings_data_back:
+        return
     services = intent.before.services
     renamed: set[str] = set()
     for step in intent.steps:

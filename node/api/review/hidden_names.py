@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from itertools import chain, takewhile
 
 from node.api.review.outcome import Outcome
-from node.api.review.records import iter_changed_rrsets
+from node.api.review.rrsets import iter_changed_rrsets
 from node.state.event_values import format_some
 from node.state.model.class_types import ChangeClassRRset
 from node.state.model.command import Command, steps_of

@@ -4,7 +4,7 @@ Each of these is a *cut*: the zone above keeps its records there, but no longer 
 lost if it resolved before the write and does not afterwards. Names that the write deletes are not listed: the
 client asked for that.
 
-A deleted subzone takes its delegation or DS along, so those records get a warning too. Before format 5, the cluster
+A deleted subzone takes its DS along, so that record gets a warning too. Before format 5, the cluster
 also deletes records in a parent zone when a subzone is delegated or signed.
 """
 
@@ -13,26 +13,25 @@ from functools import partial
 from itertools import islice
 
 from node.api.review.outcome import Advice, Intent, Outcome
-from node.api.review.records import iter_changed_rrsets, iter_written_rrsets
+from node.api.review.rrsets import iter_changed_rrsets, iter_written_rrsets
+from node.api.review.subzones import APEX_TYPES
 from node.dns.lookup import zone_for
 from node.dns.tree_walk import NameStatus, locate, targets_of
 from node.state.event_values import format_some
 from node.state.model.command import ChangeZone, Command, StageImport
-from node.state.name_servers import node_addresses, other_name_servers
-from node.state.state import Event, State, ZoneView
+from node.state.name_servers import other_name_servers
+from node.state.state import Event, State
 from node.state.zone_queries import zone_above
 from node.util import format_rules
 from node.util.cancellation import require_thread, until_cancelled
 from node.util.text import pluralize
 from node.zone.name import ROOT, Name, format_name, from_text, iter_ancestors
 from node.zone.name_tree import NO_NODE
-from node.zone.rrset import ANY, CNAME, DNAME, DS, GENERATED_TYPES, KEY_TYPES, NS, NSEC3PARAM, SOA
+from node.zone.rrset import ANY, CNAME, DNAME, DS, GENERATED_TYPES, NS
 from node.zone.zone import Zone
 
 CHECKED_NAMES_MAX = 20_000
 """Names below the cuts of one zone that are looked up, before and after a write."""
-_APEX_TYPES = GENERATED_TYPES | KEY_TYPES | {SOA, NS, NSEC3PARAM}
-"""A new zone has these records by itself, so they are no substitute for those that its name had."""
 _CUT_TYPES = GENERATED_TYPES | {NS, DS}
 _NO_ZONE = Zone(ROOT, 0)
 
@@ -55,9 +54,7 @@ Cuts = dict[Name, str]
 
 def covers_names(intent: Intent) -> bool:
     """Return whether a new zone, delegation or DNAME lies on names that exist. A wildcard above does not count."""
-    # Other protocols cannot confirm, and their own servers take a delegation as it is written.
-    record_cuts = _iter_written_cuts(intent) if intent.request.route.can_confirm else ()
-    for cut in (*intent.new_zones, *record_cuts):
+    for cut in (*intent.new_zones, *_iter_written_cuts(intent)):
         zone = zone_for(intent.before.zones, cut, ANY)
         if zone is not None and zone.name != cut and zone.nodes.get(cut, NO_NODE).is_visible:
             return True
@@ -82,7 +79,7 @@ def describe_lost_names(outcome: Outcome) -> list[str]:
         if apex in visible.zones and apex in after.zones:
             cuts_by_zone.setdefault(apex, {}).setdefault(cut, template)
 
-    warnings = list(_iter_parent_warnings(visible, before, after, outcome.events))
+    warnings = list(_iter_parent_warnings(outcome))
     for apex, cuts in cuts_by_zone.items():
         warnings += _iter_warnings(before.zones, after.zones, apex, cuts)
     return warnings
@@ -102,13 +99,13 @@ def _find_affected_zones(before: State, events: Iterable[Event]) -> set[Name]:
     return zones
 
 
-def _iter_parent_warnings(
-    visible: State, before: State, after: State, events: Iterable[Event]
-) -> Iterator[str]:
+def _iter_parent_warnings(outcome: Outcome) -> Iterator[str]:
     """Yield the warnings about records that a zone loses because a subzone is delegated, signed or deleted."""
-    for name in until_cancelled(sorted(_find_affected_zones(before, events))):
+    before = outcome.before
+    after = outcome.after
+    for name in until_cancelled(sorted(_find_affected_zones(before, outcome.events))):
         new = zone_above(after, name)
-        if new is None or new.name not in visible.zones:
+        if new is None or new.name not in outcome.visible.zones:
             continue
         old = before.zones.get(new.name, _NO_ZONE)
         lost_types = (_served_types(old, name) - _served_types(new, name)) & {CNAME, NS, DS}
@@ -121,19 +118,12 @@ def _iter_parent_warnings(
         # From format 5 on, a CNAME or DS beside a zone that stays is gone only if the client has deleted it.
         if not format_rules.spares_parent_records(after.format) and CNAME in lost_types and new.get(name, NS):
             yield f"the CNAME of {place} is deleted, because the delegation of that zone takes its place"
-        # A tenant must not be able to test guesses at the private addresses of the nodes.
-        nodes = () if isinstance(visible, ZoneView) else node_addresses(before).values()
-        others = other_name_servers(before, old, name, nodes)
-        if not others:
+        others = other_name_servers(before, old, name, outcome.node_hosts)
+        if not others or NS in lost_types:  # that is ``delegation_lost``
             continue
-        # The name was delegated, so it had no CNAME: it has lost its NS records, or only its DS.
+        # The name was delegated, so it had no CNAME: it has lost only its DS.
         servers = format_some(sorted(map(format_name, others)))
-        if NS in lost_types:
-            yield Advice(
-                f"the delegation of {place} is deleted too, with any DS; to keep the NS records for {servers}, "
-                "give them another comment in the parent before you delete the zone, or add them again afterwards"
-            )
-        elif name not in after.zones:
+        if name not in after.zones:
             yield Advice(
                 f"the DS of {place} is deleted too; if the zone is signed at {servers}, "
                 "add the DS again after the deletion"
@@ -246,5 +236,5 @@ def _resolves(zones: Mapping[Name, Zone], name: Name, cut: Name) -> bool:
     location = locate(zone, name, ANY)
     if location.status is NameStatus.CUT:
         return location.owner == name and name != cut
-    has_data = not _served_types(zone, location.owner) <= _APEX_TYPES
+    has_data = not _served_types(zone, location.owner) <= APEX_TYPES
     return has_data and location.status in (NameStatus.EXACT, NameStatus.WILDCARD)

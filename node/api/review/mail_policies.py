@@ -1,4 +1,4 @@
-"""The harm ``mail_policy_doubled``: receivers ignore two SPF records (RFC 7208 section 4.5), or two DMARC records."""
+"""The harms ``mail_policy_doubled`` and ``mail_policy_invalid``: a name loses its working SPF or DMARC record."""
 
 from collections.abc import Iterator
 
@@ -6,42 +6,57 @@ from node.api.review.outcome import Intent, Outcome
 from node.state.model.command import ChangeZone, StageImport
 from node.state.model.command_types import AddRdatas, PutRRset
 from node.util.cancellation import until_cancelled
-from node.zone.mail_records import count_policies, policy_kind
+from node.zone.mail_records import count_policies, find_policy_error, policy_kind
 from node.zone.name import Name, format_name
-from node.zone.rrset import TXT
+from node.zone.rrset import TXT, RRset
 
 
-def may_double_policy(intent: Intent) -> bool:
-    """Return whether a name with one policy may get a second. Other protocols get their records as written."""
-    return intent.request.route.can_confirm and any(_iter_policy_names(intent))
+def may_break_policy(intent: Intent) -> bool:
+    """Return whether a name with one policy may get a second, or an invalid one."""
+    return any(_iter_policy_names(intent))
 
 
 def iter_doubled_policy_warnings(outcome: Outcome) -> Iterator[str]:
-    """Warn of the names that had one SPF or DMARC record, and now have more."""
-    for name in find_doubled_names(outcome):
-        yield (
-            f"{format_name(name)} gets a second {policy_kind(name)} record, so receivers of mail use neither; "
-            "merge both into one record"
-        )
+    """Warn of the names that had one SPF or DMARC record, and now have more (RFC 7208 section 4.5)."""
+    for name, rrset in find_broken_policies(outcome).items():
+        if count_policies(rrset) > 1:
+            yield (
+                f"{format_name(name)} gets a second {policy_kind(name)} record, so receivers of mail use neither; "
+                "merge both into one record"
+            )
 
 
-def find_doubled_names(outcome: Outcome) -> list[Name]:
-    """Return the names that had one policy, and now have more."""
+def iter_invalid_policy_warnings(outcome: Outcome) -> Iterator[str]:
+    """Warn of the names whose valid SPF or DMARC record is replaced with an invalid one."""
+    for name, rrset in find_broken_policies(outcome).items():
+        if count_policies(rrset) <= 1:
+            error = find_policy_error(rrset)
+            yield f"the valid {policy_kind(name)} record of {format_name(name)} becomes invalid: {error}"
+
+
+def find_broken_policies(outcome: Outcome) -> dict[Name, RRset]:
+    """Return the names that had one policy, and now have more or an invalid one, each with its TXT records."""
     zones = outcome.after.zones
     places = dict.fromkeys(_iter_policy_names(outcome.intent))
-    return [name for apex, name in places if apex in zones and count_policies(zones[apex].get(name, TXT)) > 1]
+    rrsets = (zones[apex].get(name, TXT) for apex, name in places if apex in zones)
+    return {rrset.name: rrset for rrset in rrsets if rrset is not None and find_policy_error(rrset)}
 
 
 def _iter_policy_names(intent: Intent) -> Iterator[tuple[Name, Name]]:
-    """Yield zone and name of the TXT RRsets that have one policy, and may have more after the write."""
+    """Yield zone and name of the TXT RRsets that have one policy, which the write may break."""
     for step in intent.steps:
         if isinstance(step, ChangeZone | StageImport) and (zone := intent.before.zones.get(step.zone)):
             for change in until_cancelled(step.changes):
-                if isinstance(change, PutRRset | AddRdatas) and change.rrset.type == TXT:
-                    name = change.rrset.name
-                    kept_count = 1 if isinstance(change, AddRdatas) else 0
-                    if (
-                        kept_count + count_policies(change.rrset) > 1
-                        and count_policies(zone.get(name, TXT)) == 1
-                    ):
-                        yield step.zone, name
+                if not isinstance(change, PutRRset | AddRdatas) or change.rrset.type != TXT:
+                    continue
+                if _may_break(zone.get(change.rrset.name, TXT), change):
+                    yield step.zone, change.rrset.name
+
+
+def _may_break(old: RRset | None, change: PutRRset | AddRdatas) -> bool:
+    if old is None or count_policies(old) != 1:
+        return False
+    kept_count = 1 if isinstance(change, AddRdatas) else 0
+    if kept_count + count_policies(change.rrset) > 1:
+        return True
+    return bool(find_policy_error(change.rrset)) and not find_policy_error(old)

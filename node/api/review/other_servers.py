@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from node.api.review.outcome import Outcome
-from node.api.review.records import iter_written_rrsets
+from node.api.review.rrsets import iter_written_rrsets
 from node.state.model.command import (
     ChangeZone,
     Command,

@@ -1,24 +1,17 @@
 """Advice about records that are not served as they were written, or that the zone check finds fault with."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 
-from node.api.review.mail_policies import find_doubled_names
+from node.api.review.mail_policies import find_broken_policies
+from node.api.review.name_servers import find_missing_servers
 from node.api.review.outcome import Outcome
+from node.api.review.rrsets import has_address, iter_changed_rrsets, iter_written_rrsets
+from node.api.review.wildcards import find_lost_hosts
 from node.state.auto_hints import iter_hint_omissions
 from node.state.draft import KEY_TTL
 from node.state.model.command import (
     ChangeZone,
-    Command,
-    DeleteService,
-    PutService,
-    PutZone,
     StageImport,
-    steps_of,
-)
-from node.state.model.command_types import (
-    AddRdatas,
-    DeleteRRset,
-    PutRRset,
 )
 from node.state.state import (
     State,
@@ -26,10 +19,8 @@ from node.state.state import (
 from node.util.cancellation import raise_if_cancelled
 from node.zone.address_hints import SVCB_TYPES
 from node.zone.check import SpotCheck
-from node.zone.mail_records import SEVERAL_POLICIES
-from node.zone.name import Name, format_name, iter_ancestors
-from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, KEY_TYPES, A, RRset, type_to_text
-from node.zone.zone import Zone
+from node.zone.name import Name, format_name
+from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, KEY_TYPES, NS, TXT, A, RRset, type_to_text
 
 
 def iter_adjustment_warnings(outcome: Outcome) -> Iterator[str]:
@@ -66,37 +57,20 @@ def iter_check_warnings(outcome: Outcome) -> Iterator[str]:
             targets[name] = apex
     if targets:
         check.check_references(targets)
-    doubled = find_doubled_names(outcome) if check.findings else []
+    explained = _find_explained(outcome) if check.findings else set()
     for finding in check.findings:
-        if finding.name in doubled and finding.text in SEVERAL_POLICIES.values():
-            continue  # ``mail_policy_doubled`` has said it
+        if (finding.name, finding.type) in explained:
+            continue
         type_text = f" {type_to_text(finding.type)}" if finding.type else ""
         yield f"{format_name(finding.name)}{type_text}: {finding.text}"
     if check.is_exhausted:
         yield "the change is too large to check all its records; run qdns zone check"
 
 
-def has_address(zone: Zone, name: Name) -> bool:
-    """Return whether a name has an A, AAAA or ALIAS record that is served."""
-    rrsets = (zone.get(name, type_) for type_ in (A, AAAA, ALIAS))
-    return any(rrset is not None and not rrset.disabled for rrset in rrsets)
-
-
-def iter_changed_rrsets(zones: Mapping[Name, Zone], command: Command) -> Iterator[tuple[Name, Name, int]]:
-    """Yield zone, name and type of the RRsets that a command writes or deletes."""
-    for step in steps_of(command):
-        if isinstance(step, ChangeZone | StageImport):
-            for change in step.changes:
-                place = change if isinstance(change, DeleteRRset) else change.rrset
-                yield step.zone, place.name, place.type
-        elif isinstance(step, PutZone):
-            yield from ((step.zone, rrset.name, rrset.type) for rrset in step.rrsets)
-        elif isinstance(step, PutService) and step.service.answer == "cname":
-            yield step.service.zone, step.service.fqdn, CNAME
-        elif isinstance(step, DeleteService):
-            yield next((name for name in iter_ancestors(step.fqdn) if name in zones), step.fqdn), step.fqdn, ANY
-
-
-def iter_written_rrsets(step: ChangeZone | StageImport) -> Iterator[RRset]:
-    """Yield the RRsets that a step replaces or adds records to."""
-    return (change.rrset for change in step.changes if isinstance(change, PutRRset | AddRdatas))
+def _find_explained(outcome: Outcome) -> set[tuple[Name, int]]:
+    """Return name and type of the findings of the zone check for which the review has a rule of its own."""
+    return {
+        *((name, TXT) for name in find_broken_policies(outcome)),
+        *((apex, NS) for apex, _ in find_missing_servers(outcome)),
+        *((host, 0) for host in find_lost_hosts(outcome)),
+    }

@@ -12,6 +12,7 @@ from node.api.review import (
     internal_zones,
     lost_names,
     mail_policies,
+    name_servers,
     no_undo,
     other_servers,
     pruning,
@@ -20,10 +21,12 @@ from node.api.review import (
     returning_endpoints,
     rights,
     services,
+    subzones,
+    wildcards,
 )
 from node.api.review.outcome import Advice, Intent, Outcome
 from node.api_types.plans import WriteFinding, harms_of
-from node.zone.rrset import DNAME, NS, TXT
+from node.zone.rrset import ANY, DNAME, DNSKEY, DS, NS, TXT
 
 
 class ReviewRule(NamedTuple):
@@ -33,8 +36,8 @@ class ReviewRule(NamedTuple):
     find: Callable[[Outcome], Iterable[str]]
     gate: Callable[[Intent], bool] | None = None
     """Whether the write may do this harm. None for a rule that only gives advice."""
-    stops_undo: bool = False
-    """Whether the gate also opens for an undo or a restore, which bring back what was there and are often urgent."""
+    stops_any_new_zone: bool = False
+    """Whether the harm also refuses a zone from the API of another system, whose client cannot be asked."""
     is_for_records: bool = False
     """Whether the rule can find anything if a write changes only records. Most writes do, and skip the others."""
     record_types: frozenset[int] = frozenset()
@@ -42,8 +45,10 @@ class ReviewRule(NamedTuple):
 
     def is_open(self, intent: Intent) -> bool:
         """Return whether the findings about this write are harms."""
-        is_exempt = intent.request.returning is not None and not self.stops_undo
-        return self.gate is not None and not is_exempt and self.gate(intent)
+        request = intent.request
+        can_ask = request.route.can_confirm or not request.is_write  # a page that only shows a preview
+        can_refuse = can_ask or (self.stops_any_new_zone and bool(intent.new_zones))
+        return self.gate is not None and can_refuse and self.gate(intent)
 
 
 RULES = (
@@ -51,14 +56,36 @@ RULES = (
         "names_lost",
         lost_names.describe_lost_names,
         lost_names.covers_names,
+        stops_any_new_zone=True,
         is_for_records=True,
         record_types=frozenset((NS, DNAME)),
+    ),
+    ReviewRule(
+        "wildcard_ended",
+        wildcards.iter_ended_wildcard_warnings,
+        wildcards.may_end_wildcard,
+        is_for_records=True,
+    ),
+    ReviewRule("delegation_overridden", subzones.iter_overridden_warnings, subzones.creates_delegated_zone),
+    ReviewRule("delegation_lost", subzones.iter_lost_delegation_warnings, subzones.deletes_delegated_zone),
+    ReviewRule(
+        "ds_mismatch",
+        subzones.iter_ds_warnings,
+        subzones.touches_ds,
+        is_for_records=True,
+        record_types=frozenset((DS, DNSKEY, ANY)),
+    ),
+    ReviewRule(
+        "name_server_missing",
+        name_servers.iter_missing_server_warnings,
+        name_servers.changes_name_servers,
+        is_for_records=True,
+        record_types=frozenset((NS,)),
     ),
     ReviewRule(
         "endpoint_returns",
         returning_endpoints.iter_returning_endpoint_warnings,
         returning_endpoints.replaces_service,
-        stops_undo=True,
     ),
     ReviewRule("keys_deleted", pruning.iter_deleted_key_warnings, pruning.prunes_signed_zone),
     ReviewRule("name_server_pruned", pruning.iter_pruned_server_warnings, pruning.prunes_name_server),
@@ -66,12 +93,20 @@ RULES = (
         "internal_zone_public",
         internal_zones.iter_internal_zone_warnings,
         internal_zones.creates_first_private_zone,
+        stops_any_new_zone=True,
     ),
     ReviewRule("secret_in_check", check_secrets.iter_secret_warnings, check_secrets.adds_secret),
     ReviewRule(
         "mail_policy_doubled",
         mail_policies.iter_doubled_policy_warnings,
-        mail_policies.may_double_policy,
+        mail_policies.may_break_policy,
+        is_for_records=True,
+        record_types=frozenset((TXT,)),
+    ),
+    ReviewRule(
+        "mail_policy_invalid",
+        mail_policies.iter_invalid_policy_warnings,
+        mail_policies.may_break_policy,
         is_for_records=True,
         record_types=frozenset((TXT,)),
     ),

@@ -269,7 +269,9 @@ def settle_ds(state: State, parent: Zone, name: Name) -> RRset | None:
     signing = state.signing[name]
     present = parent.get(name, DS)
     is_due = signing.wants_ds and signing.time_s >= signing.ds_from_s
-    is_first = is_due and not _is_enabled(present) and not find_unsigned_servers(state, parent, name)
+    is_first = (
+        is_due and not _is_enabled(present) and not find_unsigned_servers(state, parent, name, signing.time_s)
+    )
     return _with_current_ds(state, name, present, is_first=is_first)
 
 
@@ -299,13 +301,13 @@ def _with_current_ds(state: State, name: Name, rrset: RRset | None, *, is_first:
     return foreign
 
 
-def find_unsigned_servers(state: State, parent: Zone, name: Name) -> set[Name]:
+def find_unsigned_servers(state: State, parent: Zone, name: Name, now_s: int) -> set[Name]:
     """Return the other servers that resolvers may ask for a signed subzone, now or by NS records in their caches.
 
     The addresses of the nodes make no server ours here: the DS is public, and would confirm a customer's guess.
     """
     charge(_SERVERS_STEPS)
-    rows = _cached_rows(state, parent, name, NS, state.signing[name].time_s)
+    rows = _cached_rows(state, parent, name, NS, now_s)
     cached = {Name(row.server) for row in rows if row.server}
     cached.difference_update(name_servers_at(parent, name), name_servers_at(parent, parent.name))
     return other_name_servers(state, parent, name) | cached.difference(our_name_servers(state, cached))

@@ -1,6 +1,5 @@
 """The review of a write: which harms are refused, and how a client accepts them."""
 
-import json
 from hashlib import sha256
 from typing import Any
 from unittest.mock import Mock
@@ -25,27 +24,17 @@ from raft.proposal import Committed, NotCommitted, Outcome
 from tests.support.api import plans
 from tests.support.api.dnssec import sign
 from tests.support.api.fake_cluster import SETTINGS, WWW, ZONE, Api, FakeCluster, service
+from tests.support.api.findings import ACCEPT, harms_of, warnings_of
 from tests.support.api.forms import hidden, send
 from tests.support.api.pages import text
 from tests.support.documents import ROOT
 
-ACCEPT = "?accept_loss=true"
 APEX_TXT = "/v1/zones/example.org/rrsets/example.org/TXT"
 SPF = '"v=spf1 mx -all"'
 OTHER_SPF = '"v=spf1 a -all"'
 NEW_ZONE = {"nameservers": ["ns.example.net"]}
 SHOP = from_text("shop.test")
 STORE = from_text("store.example.org")
-
-
-def harms_of(response: httpx.Response) -> list[str]:
-    """Return the codes of the harms in a refusal or a preview."""
-    assert response.is_success or response.json()["code"] == "harm", response.text
-    return [finding["code"] for finding in response.json().get("findings", []) if finding["is_harm"]]
-
-
-def warnings_of(response: httpx.Response) -> list[str]:
-    return list(json.loads(response.raise_for_status().headers.get("Qdns-Warning", "[]")))
 
 
 def add_text(api: Api, rdata: str, query: str = "", **options: Any) -> httpx.Response:
@@ -159,7 +148,8 @@ def test_write_of_an_address_skips_the_rules_that_cannot_apply(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     rule = Mock(return_value=())
-    monkeypatch.setattr(rules, "RULES", [gated._replace(find=rule, gate=rule) for gated in RULES if gated.gate])
+    others = [gated for gated in RULES if gated.gate and gated.code != "wildcard_ended"]
+    monkeypatch.setattr(rules, "RULES", [gated._replace(find=rule, gate=rule) for gated in others])
     api.put("/v1/zones/example.org/rrsets/a.example.org/A", json={"rdatas": ["192.0.2.1"]}).raise_for_status()
     rule.assert_not_called()
 
@@ -211,10 +201,12 @@ def test_import_with_a_second_policy(with_spf: Api, monkeypatch: pytest.MonkeyPa
     assert harms_of(with_spf.put("/v1/zones/example.org/file", content=file)) == ["mail_policy_doubled"]
 
 
-def test_undo_brings_two_policies_back(with_spf: Api) -> None:
+def test_undo_brings_two_policies_back_only_on_purpose(with_spf: Api) -> None:
     add_text(with_spf, OTHER_SPF, ACCEPT).raise_for_status()
     index = with_spf.put(APEX_TXT, json={"rdatas": [SPF]}).json()["index"]
-    with_spf.call("POST", f"/v1/audit/{index}/undo", json={}).raise_for_status()
+    path = f"/v1/audit/{index}/undo"
+    assert harms_of(with_spf.call("POST", path, json={})) == ["mail_policy_doubled"]
+    with_spf.call("POST", path + ACCEPT, json={}).raise_for_status()
     assert count_texts(with_spf.cluster) == 2
 
 
@@ -352,10 +344,13 @@ def test_signed_zone_that_is_deleted_by_name_only_has_no_undo(api: Api) -> None:
 @pytest.mark.parametrize(("stays", "harms"), [(True, ["name_server_pruned"]), (False, [])])
 def test_prune_of_a_service_that_is_a_name_server(api: Api, stays: bool, harms: list[str]) -> None:
     server = from_text("ns2.shop.test")
-    with_server = PutZone(SHOP, replace(SETTINGS, nameservers=(*SETTINGS.nameservers, server)))
+    other = from_text("ns1.shop.test")  # without it, the log itself would refuse
+    with_server = PutZone(SHOP, replace(SETTINGS, nameservers=(other, server)))
     api.cluster.do(with_server)
+    api.put("/v1/zones/shop.test/rrsets/ns1.shop.test/A", json={"rdatas": ["192.0.2.54"]}).raise_for_status()
     api.cluster.do(PutService(replace(service("192.0.2.53", fqdn=server), zone=SHOP)))
-    desired = replace(plans.FILE, zones=(*plans.FILE.zones, with_server if stays else PutZone(SHOP, SETTINGS)))
+    without = PutZone(SHOP, replace(SETTINGS, nameservers=(other,)))
+    desired = replace(plans.FILE, zones=(*plans.FILE.zones, with_server if stays else without))
     assert harms_of(plans.post(api, "/v1/apply", desired, prune=True)) == harms
 
 
@@ -423,4 +418,14 @@ def test_preview_without_a_harm_accepts_none(api: Api) -> None:
     api.put("/v1/zones/example.org/rrsets/wiki.team.example.org/A", json={"rdatas": ["192.0.2.1"]})
     question = api.call("POST", "/new-zone", data=hidden(preview))
     assert "wiki.team.example.org" in question.text
+    assert api.call("POST", "/new-zone", data=hidden(question)).is_redirect
+
+
+def test_button_accepts_only_the_harms_that_it_showed(api: Api) -> None:
+    api.put("/v1/zones/example.org/rrsets/wiki.team.example.org/A", json={"rdatas": ["192.0.2.1"]})
+    preview = send(api, "/new-zone", name="team.example.org", file="@ NS ns.example.net.", accept_loss="on")
+    assert "wiki.team.example.org" in preview.text
+    api.put("/v1/zones/example.org/rrsets/shop.team.example.org/A", json={"rdatas": ["192.0.2.1"]})
+    question = api.call("POST", "/new-zone", data=hidden(preview))
+    assert "shop.team.example.org" in question.text
     assert api.call("POST", "/new-zone", data=hidden(question)).is_redirect

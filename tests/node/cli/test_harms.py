@@ -17,8 +17,8 @@ from tests.support.cli.results import RunCommands
 
 TEAM = from_text("team.example.org")
 CREATE = "zone create team.example.org --ns ns.example.net"
-STRICT = pytest.mark.parametrize(
-    "command", ["apply -f dns.toml", "zone import team.example.org team.zone", "import team.zone"]
+COMMANDS = pytest.mark.parametrize(
+    "command", [CREATE, "apply -f dns.toml", "zone import team.example.org team.zone", "import team.zone"]
 )
 
 
@@ -53,7 +53,7 @@ def _questions(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return questions
 
 
-@STRICT
+@COMMANDS
 def test_yes_of_a_pipeline_accepts_no_harm(
     cluster: FakeCluster, run_commands: RunCommands, questions: list[str], command: str
 ) -> None:
@@ -65,11 +65,22 @@ def test_yes_of_a_pipeline_accepts_no_harm(
     assert TEAM not in cluster.state.zones
 
 
-@STRICT
+@COMMANDS
 def test_accept_loss_does(cluster: FakeCluster, run_commands: RunCommands, command: str) -> None:
     (result,) = run_commands(f"{command} --yes --accept-loss")
     assert "wiki.team.example.org" in result.err
     assert TEAM in cluster.state.zones
+
+
+def test_undo_deletes_dnssec_keys_only_on_purpose(cluster: FakeCluster, run_commands: RunCommands) -> None:
+    Path("dns.toml").write_text(zone_table("shop.test") + "dnssec = true\n")
+    run_commands("apply -f dns.toml --yes")
+    undo = f"undo {cluster.state.index} --yes"
+    (refused,) = run_commands(undo)
+    assert "with its DNSSEC keys" in refused.err
+    assert from_text("shop.test") in cluster.state.signing
+    run_commands(f"{undo} --accept-loss")
+    assert from_text("shop.test") not in cluster.state.zones
 
 
 def test_retry_after_a_lost_response_reports_the_accepted_write(
@@ -84,7 +95,7 @@ def test_retry_after_a_lost_response_reports_the_accepted_write(
         return value_of(method, response)
 
     monkeypatch.setattr("node.cli.client.value_of", lose_first_success)
-    (result,) = run_commands(f"{CREATE} --yes")
+    (result,) = run_commands(f"{CREATE} --accept-loss")
     assert lost
     assert result.code == ExitCode.DONE
 
@@ -95,7 +106,7 @@ def test_import_with_a_known_harm_stages_nothing(cluster: FakeCluster, run_comma
     assert len(cluster.entries) == entry_count
 
 
-@STRICT
+@COMMANDS
 def test_terminal_asks_once(
     cluster: FakeCluster, run_commands: RunCommands, questions: list[str], command: str
 ) -> None:

@@ -1,6 +1,7 @@
 """Fixtures for tests that run ``qdns``. The ``conftest.py`` of each such folder imports them."""
 
 import asyncio
+import shlex
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -53,7 +54,7 @@ def fixture_run_commands(qdns: Qdns, cluster: FakeCluster) -> RunCommands:
     def run_commands(*lines: str) -> list[Result]:
         async def work(server: ApiServer, _: httpx.AsyncClient) -> list[Result]:
             api = f"http://{server.addresses[0]}"
-            return [await asyncio.to_thread(qdns, *line.split(), "--api", api) for line in lines]
+            return [await asyncio.to_thread(qdns, *shlex.split(line), "--api", api) for line in lines]
 
         results: list[Result] = serve_api(cluster, work, limit_s=60)
         return results

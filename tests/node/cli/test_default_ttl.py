@@ -44,6 +44,12 @@ def test_default_is_the_ttl_of_the_soa_before_format_6(cluster: FakeCluster, run
     assert ttls(cluster) == (5, 5)
 
 
+def test_soa_gets_another_ttl_as_a_record(cluster: FakeCluster, run_commands: RunCommands) -> None:
+    soa = "ns1.example.net. host.example.net. 1 3600 600 604800 60"
+    run_commands(CREATE, "zone set one.test --default-ttl 5", f"record set one.test SOA {soa} --ttl 2h")
+    assert ttls(cluster) == (5, 7200)
+
+
 def test_undo_restores_the_default(cluster: FakeCluster, run_commands: RunCommands) -> None:
     run_commands(CREATE, "zone set one.test --default-ttl 5", "zone delete one.test --yes", "undo --yes")
     assert ttls(cluster) == (5, 3600)

@@ -14,6 +14,7 @@ from node.api.review import (
     mail_policies,
     name_servers,
     no_undo,
+    other_cluster,
     other_servers,
     pruning,
     receivers,
@@ -52,6 +53,13 @@ class ReviewRule(NamedTuple):
 
 
 RULES = (
+    # This comes first, because it would explain all other findings.
+    ReviewRule(
+        "other_cluster",
+        other_cluster.iter_other_cluster_warnings,
+        other_cluster.names_other_cluster,
+        is_for_records=True,
+    ),
     ReviewRule(
         "names_lost",
         lost_names.describe_lost_names,

@@ -101,6 +101,8 @@ def _require_applicable(context: ApiContext, request: Request, plan: Plan) -> No
 
 def _plan(context: ApiContext, request: Request, plan_request: wire.PlanRequest, state: State) -> Plan:
     """Compare the file with the State. Raises ``Problem``."""
+    if plan_request.cluster != context.cluster_name:
+        request.other_cluster = plan_request.cluster
     for zone in until_cancelled(plan_request.desired.zones):
         if all(rrset.type != SOA for rrset in zone.rrsets):  # else the contact is record data, which may be odd
             require_valid_contact(state, zone.zone, zone.settings.contact)

@@ -182,7 +182,11 @@ def _printable(text: object) -> str:
     return "".join(filter(str.isprintable, str(text)[:500]))
 
 
-@click.command(cls=Command, example="qdns join 192.0.2.1 TOKEN\nqdns join 192.0.2.1 - --name ns2 < token")
+@click.command(
+    cls=Command,
+    takes_secret=True,
+    example="qdns join 192.0.2.1 TOKEN\nqdns join 192.0.2.1 - --name ns2 < token",
+)
 @click.argument("voter_address", metavar="ADDRESS")
 @click.argument("token_text", metavar="[TOKEN]", required=False)
 @machine_options

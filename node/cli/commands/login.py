@@ -29,6 +29,7 @@ _CA_HINT = "copy tls/ca.pem from a node, and use --ca FILE"
 
 @click.command(
     cls=Command,
+    takes_secret=True,
     example=(
         "qdns login https://192.0.2.1:7380\n"
         "qdns login https://192.0.2.1:7380,https://192.0.2.2:7380 --ca tls/ca.pem --token-file admin-token"

@@ -36,7 +36,7 @@ user = command_group(
 list_users = user.commands["list"]
 
 
-@user.command("create", example="qdns user create alice --scope write")
+@user.command("create", takes_secret=True, example="qdns user create alice --scope write")
 @click.argument("name")
 @click.option(
     "--scope",
@@ -58,7 +58,7 @@ def create_user(session: Session, name: str, scopes: tuple[str, ...]) -> None:
     report(session.out, "created", f"user {name}", reply)
 
 
-@user.command("set", example="qdns user set alice --scope read")
+@user.command("set", takes_secret=True, example="qdns user set alice --scope read")
 @click.argument("name")
 @click.option(
     "--scope",

@@ -31,6 +31,10 @@ COMMANDS_WITH_WORDS = (
     f"{SERVICE} --header X-Api-Key: {SECRET}!",
     f"{SERVICE} --header X-Api-Key={SECRET}:a",
     f"{SERVICE} --credentials me:{SECRET}",
+    f"tsig create k {SECRET}",
+    f"push create p desec {SECRET}",
+    f"user create alice {SECRET} --scope read",
+    f"user set alice --password {SECRET}",
     f"node add n9 --raft 192.0.2.9:7379 --url http://me:{SECRET}@192.0.2.9:7380",
 )
 MODES = ("", "-v", "-o json", "--dry-run", "--dry-run -o json")
@@ -75,4 +79,11 @@ def test_password_in_a_url(qdns: Qdns, free_url: str, command: str) -> None:
     Path("given").write_text("key")
     result = qdns(*command.replace("URL", free_url.replace("//", f"//me:{SECRET}@")).split())
     assert result.code != 0
+    assert SECRET not in result.out + result.err
+
+
+@pytest.mark.parametrize("command", ["login ns1", "join ns1 -"])
+def test_token_as_an_extra_argument(qdns: Qdns, command: str) -> None:
+    result = qdns(*command.split(), SECRET)
+    assert "too many arguments" in result.err
     assert SECRET not in result.out + result.err

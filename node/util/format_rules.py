@@ -97,3 +97,5 @@ keeps_ttl_of_soa = _since(6)
 """Whether a zone's default TTL is stored apart from the TTL of its SOA, which limits that of negative responses."""
 knows_whose_name_servers = _since(6)
 """Whether name servers inside their own zone are protected, and those that a limited client has borrowed are not."""
+guards_last_ipv4 = _since(6)
+"""Whether a service's last healthy IPv4 endpoint is protected beside an IPv6 one. Its loss was only a warning."""

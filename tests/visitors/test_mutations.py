@@ -275,9 +275,9 @@ MUTATIONS = {
     "last fallback stays": Mutation(
         endpoints, "without_dead_fallbacks", _drop_every_dead_fallback, "withholds", 1, "scenes"
     ),
-    "replica": Mutation(selection, "_has_replica", lambda *_: False, "may be a replica", 7, "scenes"),
+    "replica": Mutation(selection, "_has_replica", lambda *_: False, "may be a replica", 8, "scenes"),
     "newcomer beside a replica": Mutation(
-        selection, "_find_new_servers", lambda *_: {}, "may be a replica", 7, "scenes"
+        selection, "_find_new_servers", lambda *_: {}, "may be a replica", 8, "scenes"
     ),
     "last_good without a replica": Mutation(
         selection, "_has_replica", lambda *_: True, "without a replica", 3, "scenes"
@@ -291,7 +291,7 @@ MUTATIONS = {
     ),
     # The right writes are refused.
     "write that empties last_good": Mutation(
-        worse_answers, "_find_replicas", lambda *_: [], "write empties", 7, "scenes"
+        worse_answers, "_find_replicas", lambda *_: [], "write empties", 8, "scenes"
     ),
     "batch that ends a maintenance": Mutation(
         worse_answers, "_iter_worse", _in_format_4, "write takes", 2, "scenes"
@@ -316,7 +316,7 @@ MUTATIONS = {
     ),
     # The new rules apply from the end of the upgrade.
     "evaluation after an upgrade": Mutation(
-        votes, "reevaluate_older_services", lambda *_: None, "gives", 0, "upgrade"
+        votes, "reevaluate_older_services", lambda *_: None, "gives", 42, "upgrade"
     ),
     # Maintenance freezes verdicts and nothing else, hides nothing, and ends.
     "frozen verdicts": Mutation(health_evaluation, "_freeze_verdicts", lambda *_: {}, "check acts", 4),

@@ -143,7 +143,11 @@ def test_unchecked_endpoints_warn(run_commands: RunCommands, cluster: FakeCluste
 
 
 def test_drain_warns_if_a_family_gets_no_address(run_commands: RunCommands) -> None:
-    first, last = run_commands(*(f"endpoint drain www.example.org/{address}" for address in (ONE, TWO)))
+    drain = f"endpoint drain www.example.org/{TWO}"
+    first, refused, last = run_commands(
+        f"endpoint drain www.example.org/{ONE}", drain, f"{drain} --allow-empty"
+    )
+    assert "without a healthy IPv4 endpoint" in refused.err
     assert "no address" not in first.err
     assert "www.example.org: A queries get no address" in last.err
 

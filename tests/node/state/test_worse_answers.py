@@ -249,19 +249,19 @@ def test_outer_service_counts_unless_it_is_in_a_foreign_zone(is_limited: bool) -
     for zone in (ZONE, other):
         cluster.do(PutZone(zone, SETTINGS))
     inner = (Endpoint(HostName("www.example.org")),)
-    cluster.do(PutService(Service(from_text("v4.example.net"), other, Check("none", 0), inner, family="ipv4")))
-    entry = Entry(drain(ONE), cluster.now_ms, writable_zones=(ZONE,) if is_limited else None)
+    cluster.do(PutService(Service(from_text("v6.example.net"), other, Check("none", 0), inner, family="ipv6")))
+    entry = Entry(drain(SIX), cluster.now_ms, writable_zones=(ZONE,) if is_limited else None)
     result = apply_entry(cluster.state, cluster.state.index + 1, entry).result
     assert isinstance(result, Accepted if is_limited else Refused)
-    assert is_limited or "v4.example.net without a healthy endpoint" in str(result)
+    assert is_limited or "v6.example.net without a healthy endpoint" in str(result)
 
 
 def test_outer_service_counts_in_each_zone_that_the_client_may_write() -> None:
     cluster = HostCluster()
     cluster.do(unchecked(EU, ONE, SIX))
-    cluster.do(unchecked("shop.example.com", EU, family="ipv4"))
+    cluster.do(unchecked("shop.example.com", EU, family="ipv6"))
 
-    refused = cluster.try_(drain_in(EU, ONE), tenant=(COM, ORG)).result
+    refused = cluster.try_(drain_in(EU, SIX), tenant=(COM, ORG)).result
     assert isinstance(refused, Refused)
     assert "shop.example.com without a healthy endpoint" in refused.detail
 
@@ -552,8 +552,46 @@ def test_many_aliases_do_not_hide_an_outer_service(monkeypatch: pytest.MonkeyPat
         cluster.do(put_alias(from_text(f"a{number}.example.org"), ZONE, "www.example.org"))
     inner = (Endpoint(HostName("www.example.org")),)
     cluster.do(
-        PutService(Service(from_text("outer.example.org"), ZONE, Check("none", 0), inner, family="ipv4"))
+        PutService(Service(from_text("outer.example.org"), ZONE, Check("none", 0), inner, family="ipv6"))
     )
-    assert "outer.example.org without a healthy endpoint" in cluster.do_refused(drain(ONE)).detail
-    cluster.do(drain(ONE), allow_empty=True)
+    assert "outer.example.org without a healthy endpoint" in cluster.do_refused(drain(SIX)).detail
+    cluster.do(drain(SIX), allow_empty=True)
     assert cluster.state.stale_publishers
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        drain(ONE),
+        SetOverrides(endpoint_keys(ONE), "down"),
+        DeleteEndpoint(WWW, ONE),
+        PutService(Service(WWW, ZONE, Check("tcp", 80), endpoints(SIX))),
+    ],
+)
+def test_last_ipv4_endpoint_stays(command: Command) -> None:
+    cluster = make_cluster((ONE, SIX))
+    refused = cluster.do_refused(command)
+    assert refused.detail == "this would leave www.example.org without a healthy IPv4 endpoint"
+    cluster.do(command, allow_empty=True)
+    assert cluster.published == (SIX,)
+
+
+def test_last_ipv4_endpoint_is_not_protected_in_format_5() -> None:
+    cluster = make_cluster((ONE, SIX))
+    stored = replace(cluster.state.services[WWW], format=5)
+    cluster.state = replace(cluster.state, format=5, services=cluster.state.services.set(WWW, stored))
+    cluster.do(drain(ONE))
+    assert cluster.published == (SIX,)
+
+
+def test_dead_ipv4_endpoint_can_be_drained() -> None:
+    cluster = make_cluster((SIX,), (ONE,))
+    cluster.do(drain(ONE))
+    assert cluster.published == (SIX,)
+
+
+def test_primary_without_ipv4_can_come_first() -> None:
+    cluster = make_cluster((ONE, SIX))
+    ranked = (Endpoint(IpAddress(SIX)), Endpoint(IpAddress(ONE), priority=2))
+    cluster.do(redefined(cluster, mode="active-standby", endpoints=ranked))
+    assert cluster.published == (SIX,)

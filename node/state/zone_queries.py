@@ -87,8 +87,10 @@ def keeps_referral(state: State, name: Name) -> bool:
     if secondary is None or secondary.status != "empty":
         return False
     above = zone_above(state, name)
-    if above is None or not is_served(state, above.name):
+    if above is None:
         return False
+    if not is_served(state, above.name):
+        return keeps_referral(state, above.name)
     # A signed parent gets the name server of the placeholder, which leads to nobody.
     cuts = (above.get(owner, NS) for owner in iter_ancestors(name) if len(owner) > len(above.name))
     return any(cut is not None and not cut.disabled and cut.rdatas != (INVALID,) for cut in cuts)

@@ -36,10 +36,13 @@ def iter_invalid_policy_warnings(outcome: Outcome) -> Iterator[str]:
 
 def find_broken_policies(outcome: Outcome) -> dict[Name, RRset]:
     """Return the names that had one policy, and now have more or an invalid one, each with its TXT records."""
-    zones = outcome.after.zones
-    places = dict.fromkeys(_iter_policy_names(outcome.intent))
-    rrsets = (zones[apex].get(name, TXT) for apex, name in places if apex in zones)
-    return {rrset.name: rrset for rrset in rrsets if rrset is not None and find_policy_error(rrset)}
+    broken = {}
+    for apex, name in dict.fromkeys(_iter_policy_names(outcome.intent)):
+        old = outcome.before.zones[apex].get(name, TXT)
+        new = outcome.after.zones[apex].get(name, TXT) if apex in outcome.after.zones else None
+        if old and new and (count_policies(new) > 1 or (find_policy_error(new) and not find_policy_error(old))):
+            broken[name] = new
+    return broken
 
 
 def _iter_policy_names(intent: Intent) -> Iterator[tuple[Name, Name]]:

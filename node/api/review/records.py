@@ -18,7 +18,7 @@ from node.state.state import (
 )
 from node.util.cancellation import raise_if_cancelled
 from node.zone.address_hints import SVCB_TYPES
-from node.zone.check import SpotCheck
+from node.zone.check import ONE_SERVER_TEXT, SpotCheck
 from node.zone.name import Name, format_name
 from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, KEY_TYPES, NS, TXT, A, RRset, type_to_text
 
@@ -59,7 +59,7 @@ def iter_check_warnings(outcome: Outcome) -> Iterator[str]:
         check.check_references(targets)
     explained = _find_explained(outcome) if check.findings else set()
     for finding in check.findings:
-        if (finding.name, finding.type) in explained:
+        if (finding.name, finding.type) in explained and finding.text != ONE_SERVER_TEXT:
             continue
         type_text = f" {type_to_text(finding.type)}" if finding.type else ""
         yield f"{format_name(finding.name)}{type_text}: {finding.text}"

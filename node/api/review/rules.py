@@ -81,7 +81,7 @@ RULES = (
         subzones.iter_ds_warnings,
         subzones.touches_ds,
         is_for_records=True,
-        record_types=frozenset((DS, DNSKEY, ANY)),
+        record_types=frozenset((DS, DNSKEY, NS, ANY)),
     ),
     ReviewRule(
         "name_server_missing",

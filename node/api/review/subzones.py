@@ -12,7 +12,7 @@ from node.api.review.rrsets import iter_changed_rrsets
 from node.dns.tree_walk import enabled_rrset
 from node.state.apply.subzones import find_unsigned_servers, foreign_ds, format_servers
 from node.state.delegations import is_own_delegation
-from node.state.model.command import PutService
+from node.state.model.command import PutService, PutZone
 from node.state.model.command_types import NoteDs, RollKey, SignZone, UnsignZone
 from node.state.name_servers import name_servers_at, other_name_servers
 from node.state.state import State
@@ -36,10 +36,13 @@ def _may_read(outcome: Outcome, *zones: Name) -> bool:
     return all(zone in outcome.visible.zones for zone in zones)
 
 
-def _describe_servers(outcome: Outcome, state: State, parent: Zone, name: Name) -> tuple[str, bool]:
-    """Return the other servers of a delegation, and whether it has only those. If not, they may be secondaries."""
+def _is_elsewhere(outcome: Outcome, state: State, name: Name) -> bool:
+    """Return whether a delegation has only other servers. Beside ours, they may be the cluster's secondaries."""
+    parent = parent_zone(state, name)
+    if parent is None:
+        return False
     others = other_name_servers(state, parent, name, outcome.node_hosts)
-    return format_servers(others), bool(others) and others.issuperset(name_servers_at(parent, name))
+    return bool(others) and others.issuperset(name_servers_at(parent, name))
 
 
 # --- delegation_overridden --------------------------------------------------------------------------
@@ -57,12 +60,14 @@ def iter_overridden_warnings(outcome: Outcome) -> Iterator[str]:
     for name, old in _iter_delegated(outcome.intent):
         if not _may_read(outcome, name, old.name) or name in with_services:
             continue
-        servers, is_elsewhere = _describe_servers(outcome, outcome.before, old, name)
-        is_kept = name_servers_at(after.zones[old.name], name) == name_servers_at(old, name)
+        servers = name_servers_at(old, name)
+        is_elsewhere = _is_elsewhere(outcome, outcome.before, name)
+        is_kept = name_servers_at(after.zones[old.name], name) == servers
         if is_elsewhere and is_kept and is_served(after, name) and _is_empty(after.zones[name]):
             yield (
-                f"{format_name(name)} is delegated to {servers}, but the nodes answer for it from the empty zone, "
-                "so its names stop resolving; create the zone with its records, by an import, or follow it"
+                f"{format_name(name)} is delegated to {format_servers(servers)}, but the nodes answer for it "
+                "from the empty zone, so its names stop resolving; "
+                "create the zone with its records, by an import, or follow it"
             )
 
 
@@ -97,7 +102,7 @@ def iter_lost_delegation_warnings(outcome: Outcome) -> Iterator[str]:
             stays = _served(outcome.after.zones[parent.name], name, NS) is not None
         else:  # the trial of a customer's file lacks the operator's zone
             stays = foreign_ds(before, _served(parent, name, DS)) is not None
-        servers, _ = _describe_servers(outcome, before, parent, name)
+        servers = format_servers(other_name_servers(before, parent, name, outcome.node_hosts))
         if servers and not stays:
             yield (
                 f"the delegation of {format_name(name)} in {format_name(parent.name)} is deleted too, with any DS; "
@@ -121,7 +126,7 @@ def _iter_own_delegations(intent: Intent) -> Iterator[tuple[Name, Zone]]:
 
 
 def touches_ds(intent: Intent) -> bool:
-    """Return whether a write may change a subzone's DS records, or the keys for them."""
+    """Return whether a write may change a subzone's DS records, or the keys and servers for them."""
     return bool(_find_subzones(intent))
 
 
@@ -137,31 +142,42 @@ def iter_ds_warnings(outcome: Outcome) -> Iterator[str]:
         above = format_name(parent.name)
         place = f"{child} in {above}"
         deletion = f"qdns record delete {quote_word(child)} DS --zone {quote_word(above)}"
+        if is_read_only(after, parent):
+            deletion = f"delete its DS where {above} is edited"
         if _is_bogus(after, name) and not _is_bogus(before, name):
             yield (
                 f"no DS of {place} matches a key that the nodes serve for that zone, so validating resolvers "
                 f"reject its answers; sign it, or turn DNSSEC off for it: {deletion}"
             )
-        elif _has_only_own_ds(after, name) and foreign_ds(before, _find_ds(before, name)):
-            _, is_elsewhere = _describe_servers(outcome, after, parent, name)
-            if servers := find_unsigned_servers(after, parent, name, outcome.context.cluster.now_ms() // 1000):
-                text = (
-                    f"only the cluster's DS is left for {place}, so resolvers that ask {format_servers(servers)} "
-                    f"reject the answers unless they have the cluster's key; to turn DNSSEC off there: {deletion}"
-                )
-                yield text if is_elsewhere else Advice(text)
+            continue
+
+        # A first DS is left out: only the operator adds one for other servers, if they are the cluster's secondaries.
+        old_ds = _find_ds(before, name)
+        if old_ds is None or not _has_only_own_ds(after, name):
+            continue
+        is_elsewhere = _is_elsewhere(outcome, after, name)
+        if foreign_ds(before, old_ds) is None and (not is_elsewhere or _is_elsewhere(outcome, before, name)):
+            continue
+        if servers := find_unsigned_servers(after, parent, name, outcome.context.cluster.now_ms() // 1000):
+            text = (
+                f"only the cluster's DS is left for {place}, so resolvers that ask {format_servers(servers)} "
+                f"reject the answers unless they have the cluster's key; to turn DNSSEC off there: {deletion}"
+            )
+            yield text if is_elsewhere else Advice(text)
 
 
 def _find_subzones(intent: Intent) -> set[Name]:
-    """Return the subzones that have or get a DS, if the write may change it, their keys, or those of their parent."""
+    """Return the subzones that have or get a DS, if the write may change it, their delegation, or any keys."""
     before = intent.before
     written = set()
-    zones = set(intent.new_zones)
+    zones = intent.new_zones.union(step.zone for step in intent.steps if isinstance(step, PutZone))
     signed = {step.zone for step in intent.steps if isinstance(step, SignZone | RollKey | UnsignZone | NoteDs)}
     for command in intent.commands:
         for apex, name, type_ in until_cancelled(iter_changed_rrsets(before.zones, command)):
             if type_ == DS:
                 written.add(name)
+            elif type_ == NS and name in before.zones:
+                zones.add(name)
             elif type_ in (DNSKEY, ANY) and name == apex:
                 signed.add(apex)
     if endings := tuple(signed):

@@ -6,19 +6,19 @@ A record such as ``_dmarc.www`` makes ``www`` exist, and so takes that host out 
 from collections.abc import Iterator
 
 from node.api.review.outcome import Intent, Outcome
-from node.api.review.rrsets import has_address
-from node.dns.tree_walk import NameStatus, enabled_rrset, locate
+from node.dns.tree_walk import NameStatus, locate
 from node.state.event_values import format_some
 from node.state.model.command import ChangeZone, StageImport
 from node.state.model.command_types import AddRdatas, PutRRset
-from node.state.name_servers import ADDRESSING_TYPES
 from node.state.publishers import has_publisher
 from node.state.state import State
 from node.util.cancellation import until_cancelled
 from node.zone.name import Name, format_name, is_within, iter_ancestors, parent
-from node.zone.rrset import ANY, CNAME
+from node.zone.name_tree import NO_NODE
+from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, A
 from node.zone.zone import Zone
 
+_IPV4_TYPES = (A, ALIAS, CNAME)
 _ACME_LABEL = b"\x0f_acme-challenge"
 """A challenge is gone after a minute, and its client cannot be asked. The zone check warns of it."""
 
@@ -41,14 +41,14 @@ def iter_ended_wildcard_warnings(outcome: Outcome) -> Iterator[str]:
 
 
 def find_lost_hosts(outcome: Outcome) -> dict[Name, Name]:
-    """Return the hosts that have no address any more, each with the wildcard that has answered for it."""
+    """Return the hosts that have lost their addresses, or those for IPv4, each with the wildcard that gave them."""
     after = outcome.after
     lost = {}
     for (apex, host), wildcard in until_cancelled(_find_hosts(outcome.intent).items()):
         zone = after.zones.get(apex)
-        if zone is None or not _has_address(after, zone, wildcard):
+        if zone is None or locate(zone, host, ANY).status is not NameStatus.EXACT:
             continue
-        if locate(zone, host, ANY).status is NameStatus.EXACT and not _has_address(after, zone, host):
+        if _rank(after, zone, host) < _rank(after, zone, wildcard):
             lost[host] = wildcard
     return lost
 
@@ -65,13 +65,13 @@ def _find_hosts(intent: Intent) -> dict[tuple[Name, Name], Name]:
                 continue
             rrset = change.rrset
             # An address for the host itself takes the place of the wildcard's.
-            if rrset.type in ADDRESSING_TYPES and rrset.name.find(b"_") < 0:
+            if rrset.type in _IPV4_TYPES and rrset.name.find(b"_") < 0:
                 continue
             host = _host_of(rrset.name, zone.name)
             if not is_within(host, zone.name):
                 continue
             location = locate(zone, host, ANY)
-            if location.status is NameStatus.WILDCARD and _has_address(before, zone, location.owner):
+            if location.status is NameStatus.WILDCARD and _rank(before, zone, location.owner):
                 hosts[zone.name, host] = location.owner
     return hosts
 
@@ -82,5 +82,7 @@ def _host_of(name: Name, apex: Name) -> Name:
     return parent(attributes[-1]) if attributes else name
 
 
-def _has_address(state: State, zone: Zone, name: Name) -> bool:
-    return has_address(zone, name) or has_publisher(state, name) or bool(enabled_rrset(zone.node(name), CNAME))
+def _rank(state: State, zone: Zone, name: Name) -> int:
+    """Return 2 if a name may have an IPv4 address, 1 if it has only IPv6 addresses, and 0 if it has none."""
+    types = {rrset.type for rrset in (zone.node(name) or NO_NODE).plain if not rrset.disabled}
+    return 2 if has_publisher(state, name) or not types.isdisjoint(_IPV4_TYPES) else int(AAAA in types)

@@ -16,7 +16,7 @@ from node.cli.options import client_options, daemon_options, output_options
 from node.cli.output import write_stderr
 from node.cli.session import Session
 from node.cli.stored_login import mark_dev_running, read_login
-from node.cli.writes import _accept_loss_option, dry_run_option, reason_option
+from node.cli.writes import accept_loss_option, dry_run_option, reason_option
 from node.util.import_check import foreign_package
 from node.util.lean_imports import import_requests, import_without
 from node.util.shell import quote_word
@@ -111,7 +111,7 @@ def _load_as_service_user(path: Path, node: str | None) -> "Config":
 @click.option("--cluster", metavar="NAME", help="Name of the cluster in the backup, if it differs.")
 @click.option("--zone", metavar="ZONE", help="Restore only this zone into the running cluster.")
 @dry_run_option
-@_accept_loss_option
+@accept_loss_option
 @reason_option
 @client_options
 def restore(session: Session, file: Path, node: str | None, cluster: str | None, zone: str | None) -> int:

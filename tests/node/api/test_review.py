@@ -186,6 +186,12 @@ def test_changes_that_leave_one_policy_pass(with_spf: Api, body: dict[str, list[
     assert with_spf.call("PATCH", APEX_TXT, json=body).is_success
 
 
+def test_invalid_policy_is_not_asked_about_again(api: Api) -> None:
+    invalid = '"v=spf1 typo other -all"'
+    add_text(api, invalid).raise_for_status()
+    assert api.call("PATCH", APEX_TXT, json={"remove": [invalid], "add": ['"v=spf1 typo -all"']}).is_success
+
+
 def test_two_policies_are_not_asked_about_again(with_spf: Api) -> None:
     add_text(with_spf, OTHER_SPF, ACCEPT).raise_for_status()
     assert add_text(with_spf, '"v=spf1 -all"').is_success

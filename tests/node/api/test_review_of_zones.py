@@ -109,6 +109,14 @@ def test_move_into_the_cluster_needs_no_second_confirmation(copied: Api) -> None
     assert "resolvers that ask ns.provider.example" in warnings_of(remove_ds_of_provider(copied))[0]
 
 
+def test_way_back_to_a_provider_without_its_ds_is_refused(copied: Api) -> None:
+    move = put(copied, "lab", "NS", "ns1.example.org.")
+    remove_ds_of_provider(copied).raise_for_status()
+    assert harms_of(put(copied, "lab", "NS", PROVIDER)) == ["ds_mismatch"]
+    assert harms_of(undo(copied, move)) == ["ds_mismatch"]
+    assert put(copied, "lab", "NS", "ns1.example.org.", PROVIDER).is_success
+
+
 def test_signing_a_parent_with_a_leftover_ds_is_refused(api: Api) -> None:
     api.put(CHILD, json=HERE).raise_for_status()
     put(api, "lab", "NS", "ns1.example.org.").raise_for_status()
@@ -168,6 +176,12 @@ def test_text_for_a_host_of_the_wildcard_is_refused(wildcard: Api, name: str) ->
 )
 def test_ordinary_records_beside_a_wildcard_pass(wildcard: Api, record: tuple[str, str, str]) -> None:
     assert put(wildcard, *record).is_success
+
+
+def test_ipv6_address_does_not_replace_the_wildcards_ipv4(wildcard: Api) -> None:
+    assert harms_of(put(wildcard, "shop", "AAAA", "2001:db8::1")) == ["wildcard_ended"]
+    put(wildcard, "shop", "A", "192.0.2.9").raise_for_status()
+    assert put(wildcard, "shop", "AAAA", "2001:db8::1").is_success
 
 
 def test_acme_challenge_only_warns(wildcard: Api) -> None:

@@ -37,6 +37,11 @@ def test_parent_answers_with_its_referral(node: Node) -> None:
     assert explain(node.state, HOST, A).rcode == 0
 
 
+def test_referral_also_covers_a_zone_further_down(node: Node) -> None:
+    node.do(SECONDARY_ZONE.put(SecondaryZone(HOST, ("192.0.2.53:53",))))
+    assert answer_kind(node) is AnswerKind.REFERRAL
+
+
 def test_first_transfer_ends_the_referral(node: Node) -> None:
     soa = replace(rrset("@", "SOA", "ns1 host 7 600 60 3600 60"), name=AD)
     node.do(FinishRefresh(AD, node.state.index, node.state.zones[AD].serial, 7, (PutRRset(soa),)))

@@ -372,6 +372,13 @@ def test_customer_pins_no_name_of_a_neighbour(hoster: MemoryCluster, command: Co
     accept(hoster, command)
 
 
+def test_dynamic_update_pins_no_name_of_a_neighbour(hoster: MemoryCluster) -> None:
+    accept(hoster, put_zone(SHOP, "ns1"))
+    update = change(f"shop.example. NS {FIRM_WWW}", zone=SHOP)
+    hoster.state = try_entry(hoster, update, has_small_budget=True).state
+    accept(hoster, DeleteZone(FIRM))
+
+
 def test_customer_pins_a_name_in_another_of_her_zones(hoster: MemoryCluster) -> None:
     write_as_customer(hoster, put_zone(SHOP, FIRM_WWW), FIRM, SHOP)
     assert "shop.example" in refusal(hoster, change(f"{FIRM_WWW} A", zone=FIRM))

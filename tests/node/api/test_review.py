@@ -148,7 +148,11 @@ def test_write_of_an_address_skips_the_rules_that_cannot_apply(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     rule = Mock(return_value=())
-    others = [gated for gated in RULES if gated.gate and gated.code != "wildcard_ended"]
+    for_addresses = (
+        "wildcard_ended",
+        "other_cluster",
+    )  # the file of another cluster may change only an address
+    others = [gated for gated in RULES if gated.gate and gated.code not in for_addresses]
     monkeypatch.setattr(rules, "RULES", [gated._replace(find=rule, gate=rule) for gated in others])
     api.put("/v1/zones/example.org/rrsets/a.example.org/A", json={"rdatas": ["192.0.2.1"]}).raise_for_status()
     rule.assert_not_called()

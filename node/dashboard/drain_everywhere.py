@@ -7,11 +7,10 @@ from typing import NamedTuple
 from node.api.auth.authorization import needed_scopes
 from node.api.http.http_types import Identity, Proposal, Request
 from node.api.http.problem_details import Problem
-from node.api.v1.earlier_overrides import describe_skipped, explain_cut, find_cut_overrides
+from node.api.v1.earlier_overrides import describe_skipped, explain_cut, find_cut_overrides, format_end
 from node.api.v1.overrides import find_endpoints, without_covered
 from node.api.v1.responses import write_response
 from node.api.v1.selected_writes import all_skipped_problem
-from node.api_types.times import format_time
 from node.dashboard.results import redirect_with_message
 from node.health.selection import WITHDRAWN
 from node.health.service import Override
@@ -152,7 +151,7 @@ def propose_server_drain(state: State, request: Request, patterns: list[str]) ->
     until_ms = drains.longest.until_ms if drains.longest else 0
     if until_ms:
         request.warnings.append(
-            f"the new drains end at {format_time(until_ms)}, like the one that the server has"
+            f"the new drains end at {format_end(until_ms)}, like the one that the server has"
         )
     return Proposal(_drain_others(state, request, remaining, until_ms), write_response)
 

@@ -12,6 +12,7 @@ from node.api.review import (
     internal_zones,
     lost_names,
     mail_policies,
+    manual_failback,
     name_servers,
     no_undo,
     other_cluster,
@@ -26,7 +27,7 @@ from node.api.review import (
     wildcards,
 )
 from node.api.review.outcome import Advice, Intent, Outcome
-from node.api_types.plans import WriteFinding, harms_of
+from node.api_types.plans import FAILBACK_SKIPPED, WriteFinding, harms_of
 from node.zone.rrset import ANY, DNAME, DNSKEY, DS, NS, TXT
 
 
@@ -120,6 +121,8 @@ RULES = (
     ),
     # Only the first few findings fit into the header, so an outage comes before a risk.
     ReviewRule("no_undo", no_undo.iter_no_undo_warnings, is_for_records=True),
+    ReviewRule(FAILBACK_SKIPPED, manual_failback.iter_early_return_warnings),
+    ReviewRule("hold_lost", manual_failback.iter_lost_hold_warnings),
     ReviewRule("record_hidden", hidden_names.iter_hidden_name_warnings, is_for_records=True),
     ReviewRule("default_servers_lost", default_servers.iter_default_server_warnings),
     ReviewRule("rights_too_wide", rights.iter_rights_warnings),

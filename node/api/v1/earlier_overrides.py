@@ -4,7 +4,6 @@ from collections.abc import Container, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
-from node.api_types.times import format_time
 from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.health.service import Override, find_endpoint
 from node.state.changes.service_kinds import OVERRIDE
@@ -12,6 +11,7 @@ from node.state.model.command import Command
 from node.state.model.command_types import ClearOverrides, EndpointKey, SetOverrides
 from node.state.state import State
 from node.util import format_rules
+from node.util.times import to_datetime
 from node.zone.name import format_name
 
 
@@ -20,10 +20,15 @@ def label_endpoint(key: EndpointKey) -> str:
     return f"{format_name(key.fqdn)}/{key.address}"
 
 
+def format_end(until_ms: int) -> str:
+    """Write ``2026-11-22 22:00:00 UTC``."""
+    return f"{to_datetime(until_ms):%Y-%m-%d %H:%M:%S} UTC"
+
+
 def describe_override(override: Override) -> str:
-    """Write ``drained by alice until 2026-11-22T22:00:00.000Z (damaged data)``."""
+    """Write ``drained by alice until 2026-11-22 22:00:00 UTC (damaged data)``."""
     author = f" by {override.author}" if override.author else ""
-    end = f" until {format_time(override.until_ms)}" if override.until_ms else ""
+    end = f" until {format_end(override.until_ms)}" if override.until_ms else ""
     reason = f" ({override.reason})" if override.reason else ""
     return f"{OVERRIDE_TEXTS[override.kind]}{author}{end}{reason}"
 

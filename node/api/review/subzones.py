@@ -21,7 +21,7 @@ from node.util.cancellation import until_cancelled
 from node.util.shell import quote_word
 from node.zone.dnssec.keys import is_ds_of
 from node.zone.name import Name, format_name
-from node.zone.rrset import ANY, DNSKEY, DS, GENERATED_TYPES, KEY_TYPES, NS, NSEC3PARAM, SOA, RRset
+from node.zone.rrset import ANY, CNAME, DNSKEY, DS, GENERATED_TYPES, KEY_TYPES, NS, NSEC3PARAM, SOA, RRset
 from node.zone.zone import Zone
 
 APEX_TYPES = GENERATED_TYPES | KEY_TYPES | {SOA, NS, NSEC3PARAM}
@@ -98,8 +98,11 @@ def iter_lost_delegation_warnings(outcome: Outcome) -> Iterator[str]:
     """Warn of the delegations to other servers that go with their zones."""
     before = outcome.before
     for name, parent in _iter_own_delegations(outcome.intent):
+        if not _may_read(outcome, parent.name) and not outcome.intent.is_planned:
+            continue  # the refusal of the log has said all that a customer needs to know
         if parent.name in outcome.after.zones:
-            stays = _served(outcome.after.zones[parent.name], name, NS) is not None
+            # A CNAME in place of the delegation was asked for, as by an undo.
+            stays = any(_served(outcome.after.zones[parent.name], name, type_) for type_ in (NS, CNAME))
         else:  # the trial of a customer's file lacks the operator's zone
             stays = foreign_ds(before, _served(parent, name, DS)) is not None
         servers = format_servers(other_name_servers(before, parent, name, outcome.node_hosts))

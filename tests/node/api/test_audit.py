@@ -215,6 +215,7 @@ def test_undo_skips_a_drain_that_the_service_can_no_longer_have(api: Api, key: s
 
 def test_undo_restores_settings_that_changed_with_the_serial_policy(api: Api) -> None:
     path = "/v1/zones/example.org"
+    put(api, f"{path}/rrsets/ns1.example.org/A", rdatas=["192.0.2.53"])
     before = zone_definition(api.cluster.state, ZONE)
     undo(api, put(api, path, nameservers=["typo.example.net"], refresh_s=99, serial_policy="date"))
     assert zone_definition(api.cluster.state, ZONE) == before

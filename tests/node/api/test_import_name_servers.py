@@ -145,6 +145,7 @@ def test_zone_with_the_default_name_servers_does_not_return_to_its_provider(api:
 @pytest.mark.parametrize("records", [f"@ NS ns\nns A {ONE}", "@ NS ns.own.com.", "@ NS new.first.com."])
 def test_zone_can_get_other_name_servers_of_ours(api: Api, records: str) -> None:
     put_file(api, f"@ NS ns\nns A {TWO}", "own.com").raise_for_status()
+    api.put("/v1/zones/first.com/rrsets/new.first.com/A", json={"rdatas": [ONE]}).raise_for_status()
     api.put("/v1/zones/second.com", json={}).raise_for_status()
     assert put_file(api, records, "second.com").status_code == 200
 
@@ -188,7 +189,7 @@ def test_other_name_with_the_address_of_a_node_is_no_name_server(api: Api) -> No
 
 def test_disabled_address_of_a_node_does_not_count(api: Api) -> None:
     path = "/v1/zones/own.com/rrsets/ns1.own.com/A"
-    put_file(api, f"@ NS ns1\nns1 A {NEW}", "own.com").raise_for_status()
+    put_file(api, "@ NS ns1", "own.com").raise_for_status()
     api.put(path, json={"rdatas": [ONE], "disabled": True}).raise_for_status()
     assert put_file(api, f"@ NS ns1\nns1 A {OTHER}", "own.com").status_code == 200
 

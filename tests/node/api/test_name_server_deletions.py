@@ -110,7 +110,7 @@ def test_dashboard_shows_the_loss_and_its_button_accepts_it(api: Api, action: st
 def test_dashboard_asks_about_a_loss_that_its_preview_did_not_show(api: Api, action: str) -> None:
     page = delete_in_dashboard(api, action)
     form = hidden(page)
-    del form["accept_loss"]
+    del form["shown_harms"]
     assert "Apply this change?" in api.call("POST", page.url.path, data=form).text
     assert has_address(api)
 

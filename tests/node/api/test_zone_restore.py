@@ -602,7 +602,9 @@ def restore_subzone(api: Api, *meanwhile: Command) -> str:
     """Delete the subzone, and return the warnings of its restore."""
     saved = back_up(api, LAB)
     do(api, DeleteZone(LAB, accept_loss=True), *meanwhile)
-    response = api.put("/v1/zones/lab.example.org/backup", content=msgspec.msgpack.encode(saved))
+    response = api.put(
+        "/v1/zones/lab.example.org/backup?accept_loss=true", content=msgspec.msgpack.encode(saved)
+    )
     return response.raise_for_status().headers.get("Qdns-Warning", "")
 
 

@@ -5,7 +5,7 @@ from tests.support.cli.results import RunCommands
 
 def test_create_move_and_delete(run_commands: RunCommands) -> None:
     *setup, shown, refused_deletion, deleted, checked = run_commands(
-        "zone create shop.example --ns ns.example.org",
+        "zone create shop.example --ns ns.example.net",
         "catalog create one.invalid",
         "catalog create two.invalid --zones *.test --group shop.*=shops --force",
         "catalog move shop.example two.invalid",

@@ -80,7 +80,7 @@ def test_comment_that_removes_records_is_warned_of(run_commands: RunCommands) ->
 
 
 def test_subzone_needs_no_registrar(run_commands: RunCommands, cluster: FakeCluster) -> None:
-    cluster.do(ChangeZone(ZONE, (PutRRset(rrset("lab", "NS", "ns.example.net.")),)))
+    cluster.do(ChangeZone(ZONE, (PutRRset(rrset("lab", "NS", "ns1.example.org.")),)))
     names = ("lab.example.org", "shop.example.org", "example.com")
     delegated, below, other = run_commands(*(f"zone create {name} --ns ns.example.net" for name in names))
     assert "no registrar: your zone example.org delegates it" in delegated.out

@@ -330,7 +330,7 @@ def test_only_a_changed_check_is_tested(qdns: Qdns, serve: Serve, editor: Editor
     serve_failing_check(serve, editor)
     change = ("service", "set", "www.example.com")
     results = [
-        qdns(*WORDS, "--yes"),
+        qdns(*WORDS, "--accept-loss"),
         qdns(*change, "--expect-status", "200", "--accept-loss"),
         qdns(*change, "--ttl", "9"),
     ]

@@ -31,14 +31,14 @@ def _wiki(run_commands: RunCommands) -> None:
     run_commands("record set wiki.team.example.org A 192.0.2.1")
 
 
-def test_without_a_terminal_yes_is_needed(run_commands: RunCommands, cluster: FakeCluster) -> None:
+def test_without_a_terminal_accept_loss_is_needed(run_commands: RunCommands, cluster: FakeCluster) -> None:
     refused, dry_run = run_commands(CREATE, f"{CREATE} --dry-run")
     assert refused.code == ExitCode.USAGE
     assert dry_run.code == ExitCode.DIFFERENT
     assert "add --accept-loss" in refused.err
     assert wiki_resolves(cluster)
 
-    created, repeated = run_commands(f"{CREATE} --yes", CREATE)
+    created, repeated = run_commands(f"{CREATE} --accept-loss", CREATE)
     assert [each.err.count(LOST) for each in (refused, dry_run, created)] == [1, 1, 1]
     assert not wiki_resolves(cluster)
     assert "already exists" in repeated.err
@@ -84,7 +84,9 @@ def test_no_confirmation_hides_a_service(run_commands: RunCommands) -> None:
 
 @pytest.fixture(name="moved_subzone")
 def _moved_subzone(run_commands: RunCommands) -> None:
-    run_commands("dnssec sign example.org", "zone create team.example.org --ns ns.provider.example --yes")
+    run_commands(
+        "dnssec sign example.org", "zone create team.example.org --ns ns.provider.example --accept-loss"
+    )
 
 
 @pytest.fixture(name="format_4")
@@ -133,7 +135,7 @@ def test_deletion_warns_without_standard_input(
 @pytest.mark.usefixtures("moved_subzone")
 def test_another_comment_keeps_the_delegation(run_commands: RunCommands) -> None:
     *_, deleted, shown = run_commands(
-        f"record set team.example.org DS 4711 13 2 {'ab' * 32} --zone example.org",
+        f"record set team.example.org DS 4711 13 2 {'ab' * 32} --zone example.org --accept-loss",
         "record set team.example.org NS ns.provider.example. --zone example.org --comment moved",
         f"{DELETE} --yes",
         "record show team.example.org",

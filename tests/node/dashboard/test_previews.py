@@ -94,14 +94,14 @@ def test_totals_come_first_and_count_what_is_not_listed(api: Api, monkeypatch: p
     assert "Only the first 5 are shown." in shown
 
 
-def test_errors_come_before_warnings_and_each_has_a_line(api: Api) -> None:
+def test_gravest_findings_come_first_and_each_has_a_line(api: Api) -> None:
     page = send(api, "/new-zone", name="new.test", file=f"{HEAD}a MX 10 nowhere\nloop CNAME loop\n")
     assert [line.partition(":")[0] for line in listed(page)] == [
         "loop.new.test. CNAME",
         "new.test. NS",
         "a.new.test. MX",
     ]
-    assert "1 error loop.new.test." in text(page.text)
+    assert "3 warnings loop.new.test." in text(page.text)
 
 
 def test_each_error_of_a_refused_file_has_a_line(api: Api) -> None:

@@ -207,7 +207,8 @@ def test_service_without_ipv4_can_become_records(cluster: MemoryCluster) -> None
 
 def test_endpoint_with_the_last_ipv4_address_can_be_deleted(cluster: MemoryCluster) -> None:
     accept(cluster, BatchCommand((change("ns1 A"), PutService(service(NODE, "2001:db8::53", fqdn=NS1)))))
-    accept(cluster, PutService(service("2001:db8::53", fqdn=NS1)))
+    applied = try_entry(cluster, PutService(service("2001:db8::53", fqdn=NS1)), allow_empty=True)
+    assert isinstance(applied.result, Accepted)
 
 
 def test_plan_of_a_limited_client_sees_the_zone_of_a_name_server(cluster: MemoryCluster) -> None:

@@ -22,12 +22,17 @@ def fits_share(total: int, own: int, limit: int) -> bool:
     return total <= limit or (own <= limit // RESERVE_DIVISOR and total <= 2 * limit)
 
 
+def is_tsig_key(actor: str) -> bool:
+    """Return whether an actor is the key of a dynamic update."""
+    return actor.startswith("tsig:")
+
+
 def client_of(actor: str) -> str:
     """Return the name under which an actor has its quota: the tokens of a user have that of the user.
 
     The name of a TSIG key can have a slash, too, as in ``tsig:0/26.2.0.192.in-addr.arpa`` (RFC 2317).
     """
-    return actor if actor.startswith("tsig:") else actor.partition("/")[0]
+    return actor if is_tsig_key(actor) else actor.partition("/")[0]
 
 
 def owner_of(actor: str) -> str:

@@ -376,8 +376,13 @@ def test_customer_pins_no_name_of_a_neighbour(hoster: MemoryCluster, command: Co
 def test_dynamic_update_pins_no_name_of_a_neighbour(hoster: MemoryCluster) -> None:
     accept(hoster, put_zone(SHOP, "ns1"))
     update = change(f"shop.example. NS {FIRM_WWW}", zone=SHOP)
-    hoster.state = try_entry(hoster, update, has_small_budget=True).state
+    hoster.state = try_entry(hoster, update, actor="tsig:shop", has_small_budget=True).state
     accept(hoster, DeleteZone(FIRM))
+
+
+def test_client_that_writes_the_records_of_all_zones_pins_a_name(hoster: MemoryCluster) -> None:
+    hoster.state = try_entry(hoster, put_zone(SHOP, FIRM_WWW), actor="octodns", has_small_budget=True).state
+    assert "shop.example" in refusal(hoster, change(f"{FIRM_WWW} A", zone=FIRM))
 
 
 def test_customer_pins_a_name_in_another_of_her_zones(hoster: MemoryCluster) -> None:

@@ -26,7 +26,7 @@ _QUOTED_SECRET = re.compile(
 
 _TEXT = re.compile(r"""(["'])(?!(?:env|file|credential):)([^"']+)""")
 _ASSIGNMENT = re.compile(
-    r"""(\s*["']?([\w-]+)["']?\s*[=:]\s*+["']?+)(?!(?:env|file|credential):|[\[{])(.*)""", re.DOTALL
+    r"""(\s*["']?([\w.-]+)["']?\s*[=:]\s*+["']?+)(?!(?:env|file|credential):|[\[{])(.*)""", re.DOTALL
 )
 """A line with a key and a text that is no reference to a secret."""
 _SECRET_TABLES = ("api", "checks", "cluster", "notify", "push", "tsig")
@@ -184,7 +184,7 @@ def _masked(line: str, diagnostic: Diagnostic) -> str:
         return assignment[1] + "*" * len(assignment[3])
     line = _QUOTED_SECRET.sub(lambda match: match[1] + "*" * len(match[3]), line)
     # In these lines the key does not tell whether a value is secret, so all quoted texts are masked.
-    if is_misspelt or is_webhook or is_credential or "headers" in line:
+    if is_misspelt or is_webhook or is_credential or "header" in line:
         return _TEXT.sub(lambda match: match[1] + "*" * len(match[2]), line)
     for pattern in (_CHECK_USER, _USER):
         line = pattern.sub(lambda match: match[1] + "*" * len(match[2]) + "@", line)

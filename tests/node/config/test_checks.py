@@ -176,6 +176,8 @@ def test_paths_of_credentials_belong_to_the_node() -> None:
         (WITH_CREDENTIALS, f'{CREDENTIALS}{HEADERS_TABLE}X-Pass = "hunter2"', "secrets are not allowed"),
         (WITH_CREDENTIALS, f"{CREDENTIALS}{HEADERS_TABLE}X-Api-Key = hunter2", "X-Api-Key = *******"),
         (WITH_CREDENTIALS, f"{CREDENTIALS}{HEADERS_TABLE}Cookie: id=hunter2", "Cookie: ***"),
+        (WITH_CREDENTIALS, CREDENTIALS + "headers.Cookie = hunter2", "headers.Cookie = *******"),
+        ('{ url = "http://{}/", header = { Cookie = "hunter2" } }', "", 'did you mean "headers"'),
         (WITH_CREDENTIALS, CREDENTIALS + 'headers = { "A B" = "env:A" }', "a name is not valid"),
         (WITH_CREDENTIALS, CREDENTIALS + 'headers = { Host = "env:A" }', "belongs to the check"),
         (WITH_CREDENTIALS, CREDENTIALS + PASSWORD + 'headers = { authorization = "env:A" }', "is set twice"),

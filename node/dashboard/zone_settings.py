@@ -140,7 +140,7 @@ def _save_settings(context: ApiContext, request: Request, zone: Zone) -> Proposa
     sent = request.form
     row = zone_row(context.state(), zone)
     if sent.get("index", str(row.index)) != str(row.index):
-        detail = "Someone else changed the SOA or other records at the apex of this zone in the meantime."
+        detail = "Someone else changed the settings of this zone, or records at its apex, in the meantime."
         raise Problem("precondition", detail, "See the History tab, or save again to replace their settings.")
     body: dict[str, object] = {"nameservers": split_list(sent.get("nameservers", ""))}
     for key in _TIMES:

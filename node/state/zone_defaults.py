@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from node.state.model.command import SetZoneMetadata, ZoneSettings
-from node.state.model.zone_settings import zone_settings
+from node.state.model.zone_settings import apex_index, zone_settings
 from node.state.state import State
 from node.zone.name import BadName, Name, from_labels, iter_labels
 from node.zone.rrset import DEFAULT_TTL, SOA, RRset
@@ -36,6 +36,11 @@ def set_default_ttl(state: State, zone: Name, ttl: int, soa: RRset | None) -> Se
 def present_settings(state: State, zone: Zone) -> ZoneSettings:
     """Return the settings of a zone. Unlike those that its records alone give, they have the real default TTL."""
     return replace(zone_settings(zone), default_ttl=default_ttl(state, zone.name))
+
+
+def settings_index(state: State, zone: Zone) -> int:
+    """Return the log index at which a zone's settings, or other records at its top, last changed. It is the ETag."""
+    return max(apex_index(zone), state.settings_indexes.get(zone.name, 0))
 
 
 def initial_settings(apex: Name, servers: tuple[Name, ...]) -> ZoneSettings:

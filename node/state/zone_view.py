@@ -75,6 +75,7 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
         signing=_select(state.signing, zones),
         serial_policies=_select(state.serial_policies, zones),
         zone_metadata=_select(state.zone_metadata, zones),
+        settings_indexes=_select(state.settings_indexes, zones),
         borrowed_servers=_select(state.borrowed_servers, zones),
         former_records=_select(state.former_records, zones),
         services=services,

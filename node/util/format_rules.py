@@ -93,6 +93,8 @@ expires_leftover_denials = _since(5)
 
 audits_leases = _since(6)
 """Whether the audit log keeps the leases of changed records. An undo brought those records back for ever."""
+indexes_all_settings = _since(6)
+"""Whether a new default TTL or serial policy alone makes a conditional write of the zone fail."""
 keeps_ttl_of_soa = _since(6)
 """Whether a zone's default TTL is stored apart from the TTL of its SOA, which limits that of negative responses."""
 knows_whose_name_servers = _since(6)

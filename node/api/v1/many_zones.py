@@ -27,9 +27,8 @@ from node.state.apply.zone_import import IMPORTS_MAX
 from node.state.model.class_types import ChangeClassRRset
 from node.state.model.command import ChangeZone, PutZone, Step
 from node.state.model.command_types import AddRdatas, PutRRset, RemoveRdatas
-from node.state.model.zone_settings import settings_index
 from node.state.state import State
-from node.state.zone_defaults import present_settings
+from node.state.zone_defaults import present_settings, settings_index
 from node.zone.name import BadName, Name, format_name, from_text, is_full_name, to_text
 from node.zone.rrset import RDATAS_MAX, RRset
 
@@ -201,7 +200,10 @@ def patch_zones(context: ApiContext, request: Request) -> Reply:
         zone = state.zones[apex]
         present = present_settings(state, zone)
         operation = BatchOperation(
-            "PUT", path_of("zones", to_text(apex)), settings_row(present) | given, f'"{settings_index(zone)}"'
+            "PUT",
+            path_of("zones", to_text(apex)),
+            settings_row(present) | given,
+            f'"{settings_index(state, zone)}"',
         )
         (step,) = write.plan(format_name(apex), operation)
         assert isinstance(step, PutZone)

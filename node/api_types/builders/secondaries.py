@@ -6,7 +6,7 @@ from typing import Literal
 from node.api_types.secondaries import SecondaryLag
 from node.state.apply.catalogs import catalog_of
 from node.state.event_queries import iter_events_after
-from node.state.model.zone_settings import settings_index, zone_settings
+from node.state.model.zone_settings import apex_index, zone_settings
 from node.state.state import State
 from node.state.zone_lifetimes import zone_lifetime
 from node.state.zone_queries import is_read_only, why_read_only
@@ -52,7 +52,7 @@ def find_lag(state: State, name: Name, secondary: str, serial: Serial, now_ms: i
         warning = "" if is_new else f"{secondary} answers SERVFAIL for {text}; check its transfers"
         return make_lag(state="missing", warning=warning)
 
-    oldest = zone.history[0].index if zone.history else settings_index(zone)
+    oldest = zone.history[0].index if zone.history else apex_index(zone)
     index = next((delta.index for delta in zone.history if delta.serial_from == serial), oldest)
     event = next(iter_events_after(state, index - 1), None)
     # A change that has a time in the future must not hide a lag.

@@ -8,10 +8,9 @@ from node.api_types.zones import ZoneKind, ZoneRow, ZoneSource
 from node.state.apply.catalogs import catalog_of
 from node.state.apply.secondary_zones import expiry_ms
 from node.state.model.command import ZoneSettings
-from node.state.model.zone_settings import settings_index
 from node.state.state import State
 from node.state.texts.problems import describe_transfer_problem
-from node.state.zone_defaults import present_settings
+from node.state.zone_defaults import present_settings, settings_index
 from node.state.zone_queries import count_rrsets, is_catalog, is_served
 from node.zone.name import Name, format_name, to_text
 from node.zone.zone import Zone
@@ -27,7 +26,7 @@ def zone_row(state: State, zone: Zone) -> ZoneRow:
         serial=zone.serial,
         rrsets=count_rrsets(state, zone),
         is_served=is_served(state, zone.name),
-        index=settings_index(zone),
+        index=settings_index(state, zone),
         serial_policy=state.serial_policies.get(zone.name, "increment"),
         kind="catalog" if is_catalog(state, zone.name) else kind,
         source=source,

@@ -73,6 +73,7 @@ _SKIPPED_TABLES = (
     "stale_publishers",
     "long_entries",
     "zone_lifetimes",
+    "settings_indexes",
     "former_records",
 )
 _RESTORED_TABLES = tuple(
@@ -80,7 +81,7 @@ _RESTORED_TABLES = tuple(
 )
 """Events, their receivers, votes, sessions, join tokens, lifetimes and former records belong to the former cluster.
 
-All host names are read again.
+So do log indexes. All host names are read again.
 """
 
 

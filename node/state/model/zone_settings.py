@@ -76,7 +76,7 @@ def nameservers_of(servers: RRset) -> tuple[Name, ...]:
     return tuple(from_wire(rdata) for rdata in servers.rdatas)
 
 
-def settings_index(zone: Zone) -> int:
+def apex_index(zone: Zone) -> int:
     """Return the log index at which the records at the top of a zone last changed; serials do not count."""
     return zone.nodes[zone.name].index
 

@@ -99,6 +99,7 @@ class RandomWrites:
 
     def _import_zone(self, zone: str = "") -> Write:
         lines = [
+            self._random.choice(("", "$TTL 60", "$TTL 300")),
             f"@ 60 SOA {SERVERS[0]} host {self._random.choice((1, 20, 1_000))} 3600 600 604800 60",
             *(f"@ 60 NS {server}" for server in self._some(SERVERS)),
             *(f"web 60 A {address}" for address in self._random.sample(ADDRESSES[:3], 2)),

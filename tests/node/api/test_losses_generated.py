@@ -3,7 +3,8 @@
 The oracle knows only the records before and after a write, and what its author has asked for:
 
 1. Of the name servers that a zone had and that were ours, the best one is as easy to find as before. Only a deletion
-   with ``accept_loss`` is exempt, and an undo that takes name servers back.
+   with ``accept_loss`` is exempt, and an undo that takes name servers back. If none is ours before or after, those
+   inside the zone count. One that a dynamic update has entered from outside its zone protects nothing.
 2. A record disappears from a zone only if the request names it, or if it is the cluster's own.
 3. A new subzone hides no address of its parent, unless its author accepts that.
 
@@ -48,6 +49,8 @@ _WRITTEN_TYPES = ("A", "AAAA", "ALIAS", "CNAME", "NS", "DS", "TXT")
 
 Key = tuple[str, str, str]
 """The zone, name and type of an RRset."""
+Listing = tuple[str, str]
+"""A zone and one of its name servers."""
 
 
 @dataclass
@@ -89,6 +92,9 @@ class Records:
         rrset = self.rrsets.get((zone, name, type_))
         rdatas = () if rrset is None else split_records(rrset)[0]
         return {rdata_to_text(rrset.type, rdata).rstrip(".").lower() for rdata in rdatas if rrset}
+
+    def listings(self) -> set[Listing]:
+        return {(zone, server) for zone in self.zones for server in self.served(zone, zone, "NS")}
 
     def zone_of(self, name: str) -> str:
         return max((zone for zone in self.zones if name == zone or is_below(name, zone)), key=len, default="")
@@ -133,10 +139,13 @@ class Records:
     def addresses(self, name: str) -> set[str]:
         return self.served(self.zone_of(name), name, "A") | self.served(self.zone_of(name), name, "AAAA")
 
-    def ours(self, servers: set[str]) -> set[str]:
-        """A name server is ours if it is a default name server, or has the address of one, or of a node."""
+    def ours(self, servers: set[str], intent: Intent) -> set[str]:
+        """A name server is ours if it is a default name server, or has the address of one, or of a node.
+
+        The nodes do not count for a limited client.
+        """
         defaults = self.served(FIRST, FIRST, "NS")
-        addresses = set(NODES).union(*map(self.addresses, defaults))
+        addresses = set(() if intent.is_limited else NODES).union(*map(self.addresses, defaults))
         return {server for server in servers if server in defaults or self.addresses(server) & addresses}
 
     def is_derived(self, zone: str, name: str, type_: str) -> bool:
@@ -146,13 +155,36 @@ class Records:
         )
 
 
-def iter_lost_name_servers(before: Records, after: Records, intent: Intent) -> Iterator[str]:
+def find_borrowed(before: Records, after: Records, intent: Intent, borrowed: set[Listing]) -> set[Listing]:
+    """Return the name servers that a limited client has entered from outside its zone, and that are still listed."""
+    listed = after.listings()
+    entered = listed - before.listings() if intent.is_limited else set()
+    defaults = before.served(FIRST, FIRST, "NS")
+    foreign = {
+        (zone, server) for zone, server in entered if after.zone_of(server) != zone and server not in defaults
+    }
+    return (borrowed & listed) | foreign
+
+
+def find_protected(before: Records, after: Records, intent: Intent, zone: str) -> set[str]:
+    """Return the name servers of a zone whose best rank must stay."""
+    servers = before.served(zone, zone, "NS")
+    ours = before.ours(servers, intent)
+    if ours or after.ours(after.served(zone, zone, "NS"), intent):
+        return ours
+    return {server for server in servers if before.zone_of(server) == zone}
+
+
+def iter_lost_name_servers(
+    before: Records, after: Records, intent: Intent, borrowed: set[Listing]
+) -> Iterator[str]:
     for zone in () if intent.is_deletion and intent.accepts_loss else before.zones & after.zones:
-        ours = before.ours(before.served(zone, zone, "NS"))
-        best = max(map(before.rank, ours), default=NOTHING)
-        fallen = {server for server in ours if after.rank(server) < before.rank(server)}
+        protected = find_protected(before, after, intent, zone)
+        best = max(map(before.rank, protected), default=NOTHING)
+        fallen = {server for server in protected if after.rank(server) < before.rank(server)}
+        is_pinned = any((zone, server) not in borrowed for server in fallen)
         is_taken_back = intent.undone_index is not None and fallen.isdisjoint(after.served(zone, zone, "NS"))
-        if max(map(after.rank, ours), default=NOTHING) < best and not is_taken_back:
+        if max(map(after.rank, protected), default=NOTHING) < best and is_pinned and not is_taken_back:
             yield f"{zone} has lost {sorted(fallen)}"
 
 
@@ -168,7 +200,9 @@ def may_remove_delegation(before: Records, after: Records, intent: Intent, type_
         return type_ == "NS" and is_clusters
     # A name that has no address in our zones leads to no other server.
     others = {
-        server for server in servers - before.ours(servers) if before.rank(server) or not before.zone_of(server)
+        server
+        for server in servers - before.ours(servers, intent)
+        if before.rank(server) or not before.zone_of(server)
     }
     has_consent = intent.accepts_loss or intent.undone_index is not None
     return is_clusters and (not others or (has_consent and FOREIGN_DS not in before.served(FIRST, CHILD, "DS")))
@@ -208,6 +242,7 @@ async def play(seed: int, cluster: FakeCluster, client: httpx.AsyncClient) -> Hi
     (await client.put("/v1/settings", json={"nameservers_from": FIRST})).raise_for_status()
     writes = EveryInterface(random, cluster, client)
     changed_keys: dict[int | None, set[Key]] = {}
+    borrowed: set[Listing] = set()
     history = History()
 
     before = Records.of(cluster.state)
@@ -224,7 +259,7 @@ async def play(seed: int, cluster: FakeCluster, client: httpx.AsyncClient) -> Hi
             # An undo names what its change has changed. The changes of the setup may have touched anything.
             undone = changed_keys.get(intent.undone_index, set(before.rrsets)) if intent.undone_index else set()
             losses = [
-                *iter_lost_name_servers(before, after, intent),
+                *iter_lost_name_servers(before, after, intent, borrowed),
                 *iter_lost_records(before, after, intent, intent.named | undone),
                 *iter_hidden_addresses(before, after, intent),
             ]
@@ -232,6 +267,7 @@ async def play(seed: int, cluster: FakeCluster, client: httpx.AsyncClient) -> Hi
             keys = before.rrsets.keys() | after.rrsets.keys()
             changed = {key for key in keys if before.rrsets.get(key) != after.rrsets.get(key)}
             changed_keys.setdefault(cluster.state.index, changed)
+            borrowed = find_borrowed(before, after, intent, borrowed)
             before = after
     return history
 
@@ -264,3 +300,7 @@ def test_every_interface_gets_writes_through_and_some_are_refused() -> None:
 @pytest.mark.parametrize("text", ["has lost", f"is gone from {FIRST}"])
 def test_oracle_finds_losses_in_format_4_which_lacks_the_rules(text: str) -> None:
     assert any(text in loss for seed in range(9, 40) for loss in play_history(seed, format_=4).losses)
+
+
+def test_oracle_finds_losses_in_format_5_which_protects_only_our_name_servers() -> None:
+    assert any("has lost" in loss for seed in range(18, 40) for loss in play_history(seed, format_=5).losses)

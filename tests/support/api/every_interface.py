@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 import dns.update
 import httpx
 
+from node.api.http.http_types import SHOWN_HARMS
 from node.dns.access import Access
 from node.dns.update import BadUpdate, read_update
 from node.health.check import Check
@@ -71,6 +72,8 @@ class Intent:
     accepts_loss: bool = False
     is_deletion: bool = False
     """Whether it deletes one zone, or records that it names."""
+    is_limited: bool = False
+    """Whether its author may change only the zone that it is sent to."""
     undone_index: int | None = None
     text: str = ""
 
@@ -289,7 +292,7 @@ class EveryInterface:
         assert page.status_code < 500, self._intent.text
         form = hidden(page)
         has_button = "Apply anyway" in page.text or form.get("step") == "commit"
-        if has_button and (self._intent.accepts_loss or "accept_loss" not in form):
+        if has_button and (self._intent.accepts_loss or SHOWN_HARMS not in form):
             await self._client.post(path, data=form)
 
     # --- the protocols of other systems -----------------------------------------------------------
@@ -358,4 +361,5 @@ class EveryInterface:
             update = read_update(message.to_wire(), zone, _ACCESS, _KEY)
         except BadUpdate:
             return
-        self._cluster.do(update.command, "tsig:key")
+        self._intent.is_limited = True
+        self._cluster.do(update.command, "tsig:key", has_small_budget=True)

@@ -130,4 +130,4 @@ def test_dashboard_offers_no_button_before_the_upgrade_is_finished(api: Api) -> 
     api.cluster.state = replace(api.cluster.state, format=4)
     page = delete_in_dashboard(api, "zone")
     assert HARM in text(page.text)
-    assert "accept_loss" not in hidden(page)
+    assert "shown_harms" not in hidden(page)

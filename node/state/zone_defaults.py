@@ -5,6 +5,7 @@ from msgspec.structs import replace
 from node.state.model.command import SetZoneMetadata, ZoneSettings
 from node.state.model.zone_settings import apex_index, zone_settings
 from node.state.state import State
+from node.util import format_rules
 from node.zone.name import BadName, Name, from_labels, iter_labels
 from node.zone.rrset import DEFAULT_TTL, SOA, RRset
 from node.zone.zone import Zone
@@ -28,7 +29,8 @@ def _default_beside(state: State, zone: Name, soa: RRset | None) -> int:
 
 def set_default_ttl(state: State, zone: Name, ttl: int, soa: RRset | None) -> SetZoneMetadata | None:
     """Return the step that gives a zone this default TTL once it has this SOA; None if it needs none."""
-    if ttl == _default_beside(state, zone, soa):
+    # Before format 6, new settings change only the TTL of the SOA. A stored default would hide that.
+    if not format_rules.keeps_ttl_of_soa(state.format) or ttl == _default_beside(state, zone, soa):
         return None
     return SetZoneMetadata(zone, ((DEFAULT_TTL_KEY, (str(ttl),)),))
 

@@ -44,6 +44,22 @@ def test_default_is_the_ttl_of_the_soa_before_format_6(cluster: FakeCluster, run
     assert ttls(cluster) == (5, 5)
 
 
+@pytest.mark.parametrize("command", [*IMPORTS, "apply -f one.toml"])
+def test_file_sets_no_default_of_its_own_before_format_6(
+    cluster: FakeCluster, run_commands: RunCommands, command: str
+) -> None:
+    cluster.state = replace(cluster.state, format=5)
+    Path("one.test.zone").write_text(f"$TTL 300\n{APEX}")
+    Path("one.toml").write_text('[[zones]]\nname = "one.test"\nfile = "one.test.zone"\n')
+    _, again, _ = run_commands(
+        f"{command} --yes", f"{command} --dry-run", "zone set one.test --contact a@b.net"
+    )
+    assert again.code == ExitCode.DONE
+    assert ttls(cluster) == (3600, 3600)
+    run_commands("zone set one.test --default-ttl 7")
+    assert ttls(cluster) == (7, 7)
+
+
 def test_soa_gets_another_ttl_as_a_record(cluster: FakeCluster, run_commands: RunCommands) -> None:
     soa = "ns1.example.net. host.example.net. 1 3600 600 604800 60"
     run_commands(CREATE, "zone set one.test --default-ttl 5", f"record set one.test SOA {soa} --ttl 2h")

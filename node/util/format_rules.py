@@ -101,3 +101,5 @@ knows_whose_name_servers = _since(6)
 """Whether name servers inside their own zone are protected, and those that a limited client has borrowed are not."""
 guards_last_ipv4 = _since(6)
 """Whether a service's last healthy IPv4 endpoint is protected beside an IPv6 one. Its loss was only a warning."""
+marks_joint_failovers = _since(6)
+"""Whether a failover by selector may mark its forces, so that the next one can end them. No entry's effect asks."""

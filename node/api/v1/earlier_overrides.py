@@ -43,9 +43,12 @@ def describe_skipped(skipped: Mapping[str, str]) -> list[str]:
     return [f"{label} is skipped: {reason}" for label, reason in skipped.items()]
 
 
-def find_cut_overrides(state: State, steps: Iterable[Command]) -> dict[EndpointKey, Override]:
+def find_cut_overrides(
+    state: State, steps: Iterable[Command], *, ends_joint_failover: bool = False
+) -> dict[EndpointKey, Override]:
     """Return the endpoints whose override these steps would end or shorten, each with that override."""
-    return dict(pair for step in steps for pair in _iter_cut(state, step))
+    pairs = (pair for step in steps for pair in _iter_cut(state, step))
+    return {key: part for key, part in pairs if not (ends_joint_failover and part.is_joint_failover)}
 
 
 def _iter_cut(state: State, step: Command) -> Iterator[tuple[EndpointKey, Override]]:
@@ -76,6 +79,16 @@ def without_repetitions(state: State, step: SetOverrides, named: Container[Endpo
     # Without any other endpoint, the step must still reach the log, as this node may be behind. An automated override
     # leaves that of an operator as it is.
     return replace(step, endpoints=endpoints) if endpoints else replace(step, automated=True)
+
+
+def as_joint_failover(state: State, step: SetOverrides) -> SetOverrides:
+    """Return the step of a failover by selector. If it prolongs somebody's force, that stays protected."""
+    step = without_repetitions(state, step)
+    forces = (part for key in step.endpoints for part in _parts_of(state, key) if part.kind == step.kind)
+    can_mark = format_rules.marks_joint_failovers(state.format) and all(
+        part.is_joint_failover for part in forces
+    )
+    return replace(step, is_joint_failover=can_mark)
 
 
 def _is_repeated(state: State, key: EndpointKey, step: SetOverrides) -> bool:

@@ -12,10 +12,10 @@ from node.api.http.problem_details import Problem
 from node.api.http.request_body import read_model
 from node.api.http.routes import ALLOW_EMPTY, Route
 from node.api.v1.earlier_overrides import (
+    as_joint_failover,
     describe_override,
     find_cut_overrides,
     label_endpoint,
-    without_repetitions,
 )
 from node.api.v1.models import OPERATIONS_MAX, BatchOperation
 from node.api.v1.overrides import MaintenanceBody, TimedBody
@@ -201,10 +201,11 @@ def _plan_matched(write: SelectedWrite, label: str, failover: BatchOperation) ->
             raise
         reason = problem.detail.removeprefix(f"{label}: ").removeprefix(f"{label}/")
     else:
-        cut = find_cut_overrides(state, steps)
+        # If the site of the last failover dies, the way to the next one must be open.
+        cut = find_cut_overrides(state, steps, ends_joint_failover=True)
         if not cut:
             return tuple(
-                without_repetitions(state, step) if isinstance(step, SetOverrides) else step for step in steps
+                as_joint_failover(state, step) if isinstance(step, SetOverrides) else step for step in steps
             )
         reason = format_some(
             [f"{key.address} is {describe_override(override)}" for key, override in cut.items()]

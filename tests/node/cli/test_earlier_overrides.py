@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from msgspec.structs import replace
 
 from node.cli.errors import ExitCode
 from node.health.service import Override
@@ -93,6 +94,40 @@ def test_failover_of_one_service_to_a_tag_ends_no_drain(run_commands: RunCommand
     _, result = run_commands(DRAIN, "service failover www.a.shop --to tag:green")
     assert result.code == ExitCode.CONFLICT
     assert f"service failover www.a.shop --to {GREEN}" in result.err
+
+
+def test_failover_by_selector_replaces_another(cluster: FakeCluster, run_commands: RunCommands) -> None:
+    *_, result = run_commands(FAILOVER, FAILOVER, "service failover *.shop --to tag:blue")
+    assert result.code == ExitCode.DONE
+    assert list(overrides(cluster, "www.a.shop")) == [GREEN]
+
+
+def test_undo_keeps_the_way_to_the_next_failover_open(cluster: FakeCluster, run_commands: RunCommands) -> None:
+    run_commands(FAILOVER, "service failover *.shop --to tag:blue")
+    *_, result = run_commands(f"undo {cluster.state.index} --yes", "service failover *.shop --to tag:blue")
+    assert result.code == ExitCode.DONE
+
+
+@pytest.mark.parametrize(
+    "earlier",
+    [
+        [FAILOVER, f"endpoint force www.a.shop/{BLUE} down --reason damaged"],
+        [f"endpoint force www.a.shop/{BLUE} down --reason damaged", FAILOVER],
+        [f"endpoint force www.a.shop/{BLUE} down --for 1h", FAILOVER],
+        ["endpoint force *.shop/tag:blue down", FAILOVER],
+    ],
+)
+def test_way_back_spares_the_force_of_an_operator(
+    cluster: FakeCluster, run_commands: RunCommands, earlier: list[str]
+) -> None:
+    *_, result = run_commands(*earlier, "service failover *.shop --to tag:blue")
+    assert result.code == ExitCode.DEGRADED
+    assert list(overrides(cluster, "www.a.shop")) == [BLUE]
+
+
+def test_format_5_gets_no_new_field(cluster: FakeCluster, run_commands: RunCommands) -> None:
+    cluster.state = replace(cluster.state, format=5)
+    assert run_commands(FAILOVER)[0].code == ExitCode.DONE
 
 
 def test_named_service_switches_between_tags(cluster: FakeCluster, run_commands: RunCommands) -> None:

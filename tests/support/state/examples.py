@@ -181,7 +181,12 @@ COMMANDS: tuple[Command, ...] = (
     SetMaintenance(WWW, True, 5, 6),
     ApplySchedule(7),
     ControlPush("knot", "pause"),
-    SetOverrides((EndpointKey(WWW, "192.0.2.1"),), "down", cleared=(EndpointKey(WWW, "192.0.2.2"),)),
+    SetOverrides(
+        (EndpointKey(WWW, "192.0.2.1"),),
+        "down",
+        cleared=(EndpointKey(WWW, "192.0.2.2"),),
+        is_joint_failover=True,
+    ),
     ReportNotification("ops", "ns1", "failed", 7, "HTTP 503"),
     TOKEN.put(ApiToken("ci", b"\x01" * 32, ("records:write zone=example.org", "acme"), 5), 9, force=True),
     TOKEN.delete("ci", 10),

@@ -6,8 +6,9 @@ from node.state.model.command import SetZoneMetadata, ZoneSettings
 from node.state.model.zone_settings import apex_index, zone_settings
 from node.state.state import State
 from node.util import format_rules
+from node.util.text import is_whole_number
 from node.zone.name import BadName, Name, from_labels, iter_labels
-from node.zone.rrset import DEFAULT_TTL, SOA, RRset
+from node.zone.rrset import DEFAULT_TTL, SOA, TTL_MAX, RRset
 from node.zone.zone import Zone
 
 DEFAULT_TTL_KEY = "default_ttl"
@@ -21,9 +22,10 @@ def default_ttl(state: State, zone: Name) -> int:
 
 
 def _default_beside(state: State, zone: Name, soa: RRset | None) -> int:
-    for key, values in state.zone_metadata.get(zone, ()):
-        if key == DEFAULT_TTL_KEY:
-            return int(values[0])
+    # A backup can bring any metadata, also into a cluster whose format does not know this key.
+    for key, values in state.zone_metadata.get(zone, ()) if format_rules.keeps_ttl_of_soa(state.format) else ():
+        if key == DEFAULT_TTL_KEY and values and is_whole_number(values[0], digits_max=10):
+            return min(int(values[0]), TTL_MAX)
     return DEFAULT_TTL if soa is None else soa.ttl
 
 

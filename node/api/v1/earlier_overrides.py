@@ -83,7 +83,7 @@ def without_repetitions(state: State, step: SetOverrides, named: Container[Endpo
 
 def as_joint_failover(state: State, step: SetOverrides) -> SetOverrides:
     """Return the step of a failover by selector. If it prolongs somebody's force, that stays protected."""
-    step = without_repetitions(state, step)
+    step = without_repetitions(state, replace(step, is_joint_failover=True))
     forces = (part for key in step.endpoints for part in _parts_of(state, key) if part.kind == step.kind)
     can_mark = format_rules.marks_joint_failovers(state.format) and all(
         part.is_joint_failover for part in forces
@@ -98,6 +98,7 @@ def _is_repeated(state: State, key: EndpointKey, step: SetOverrides) -> bool:
     return any(
         (part.kind, part.until_ms) == (step.kind, step.until_ms)
         and not part.automated
+        and (step.is_joint_failover or not part.is_joint_failover)  # an operator makes that force their own
         and site in ("", part.site)
         for part in _parts_of(state, key)
     )

@@ -7,7 +7,8 @@ import pytest
 from msgspec.structs import replace
 
 from node.cli.errors import ExitCode
-from node.state.zone_defaults import default_ttl
+from node.state.model.command import SetZoneMetadata
+from node.state.zone_defaults import DEFAULT_TTL_KEY, default_ttl
 from node.zone.name import from_text
 from node.zone.rrset import SOA, A
 from tests.support.api.fake_cluster import FakeCluster
@@ -116,3 +117,14 @@ def test_exports_have_the_default(cluster: FakeCluster, run_commands: RunCommand
     Path("one.toml").write_text(exported.out)
     run_commands("zone delete one.test --yes", "apply -f one.toml")
     assert ttls(cluster) == (5, 3600)
+
+
+@pytest.mark.parametrize(("format_", "value"), [(5, "7"), (5, "x"), (6, "x")])
+def test_unusable_default_from_a_backup_is_ignored(
+    cluster: FakeCluster, run_commands: RunCommands, format_: int, value: str
+) -> None:
+    run_commands(CREATE)
+    cluster.state = replace(cluster.state, format=format_)
+    cluster.do(SetZoneMetadata(ONE, ((DEFAULT_TTL_KEY, (value,)),)))
+    assert cluster.state.zone_metadata[ONE]
+    assert ttls(cluster) == (3600, 3600)

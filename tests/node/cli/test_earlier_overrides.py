@@ -115,6 +115,8 @@ def test_undo_keeps_the_way_to_the_next_failover_open(cluster: FakeCluster, run_
         [f"endpoint force www.a.shop/{BLUE} down --reason damaged", FAILOVER],
         [f"endpoint force www.a.shop/{BLUE} down --for 1h", FAILOVER],
         ["endpoint force *.shop/tag:blue down", FAILOVER],
+        [FAILOVER, "endpoint force *.shop/tag:blue down --reason damaged"],
+        [FAILOVER, f"endpoint force {BLUE} down --reason damaged", FAILOVER],
     ],
 )
 def test_way_back_spares_the_force_of_an_operator(

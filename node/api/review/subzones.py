@@ -67,7 +67,7 @@ def iter_overridden_warnings(outcome: Outcome) -> Iterator[str]:
             yield (
                 f"{format_name(name)} is delegated to {format_servers(servers)}, but the nodes answer for it "
                 "from the empty zone, so its names stop resolving; "
-                "create the zone with its records, by an import, or follow it"
+                "import its records instead, or use qdns zone follow"
             )
 
 
@@ -150,7 +150,7 @@ def iter_ds_warnings(outcome: Outcome) -> Iterator[str]:
         if _is_bogus(after, name) and not _is_bogus(before, name):
             yield (
                 f"no DS of {place} matches a key that the nodes serve for that zone, so validating resolvers "
-                f"reject its answers; sign it, or turn DNSSEC off for it: {deletion}"
+                f"reject its answers until it is signed here; to turn DNSSEC off for it instead: {deletion}"
             )
             continue
 

@@ -35,8 +35,9 @@ def iter_ended_wildcard_warnings(outcome: Outcome) -> Iterator[str]:
         hosts_by_wildcard.setdefault(wildcard, []).append(format_name(host))
     for wildcard, hosts in sorted(hosts_by_wildcard.items()):
         yield (
-            f"the wildcard {format_name(wildcard)} stops answering for {format_some(sorted(hosts))}, because it "
-            "answers only for names that do not exist (RFC 4592 section 2.2); first copy its records there"
+            f"with the new records, the wildcard {format_name(wildcard)} stops answering for "
+            f"{format_some(sorted(hosts))}, because it answers only for names without any record at or below them "
+            "(RFC 4592 section 2.2); to keep that answer, copy the wildcard's records there"
         )
 
 

@@ -269,7 +269,7 @@ def test_compare_reports_every_setting():
         each.name
         for each in fields(Config)
         if each.name not in (*_ORIGINS, *_SECTIONS, "node", "service_defaults", "specs")
-        and each.name not in ("ignore", "is_partial")  # only plans use them, so an edit needs no action
+        and each.name not in ("ignore", "is_partial", "named_cluster")  # only plans use them
     ]
     changed = {name: replace(config, **{name: ("other",)}) for name in plain_fields}
     for section in _SECTIONS:

@@ -90,7 +90,9 @@ def test_given_serial_counts_only_if_it_is_newer(
     applied = accept(cluster, *create(given))
     assert served_serial(cluster) == expected
     assert applied.result == Accepted(cluster.state.index, True, expected)
-    assert [event.data["serial"] for event in applied.changed.events] == [str(expected)]
+    # A default TTL that differs from that of the SOA has an event of its own.
+    events = [event for event in applied.changed.events if event.kind != "zone.metadata_changed"]
+    assert [event.data["serial"] for event in events] == [str(expected)]
 
 
 @pytest.mark.parametrize(

@@ -595,3 +595,14 @@ def test_primary_without_ipv4_can_come_first() -> None:
     ranked = (Endpoint(IpAddress(SIX)), Endpoint(IpAddress(ONE), priority=2))
     cluster.do(redefined(cluster, mode="active-standby", endpoints=ranked))
     assert cluster.published == (SIX,)
+
+
+def test_ipv4_that_no_node_can_check_may_move_to_the_standby() -> None:
+    other_six = "2001:db8::7"
+    priorities = {ONE: 1, SIX: 1, TWO: 2, other_six: 2}
+    ranked = tuple(Endpoint(IpAddress(address), priority=priority) for address, priority in priorities.items())
+    cluster = ServiceCluster(endpoints=ranked, mode="active-standby")
+    for address in (SIX, other_six):
+        cluster.cast(address, True)
+    cluster.do(drain(ONE, SIX))
+    assert set(cluster.published) == {TWO, other_six}

@@ -221,6 +221,14 @@ def test_service_outside_or_delegated_name_server_passes(shop: Api, server: str)
     assert set_servers(shop, server).is_success
 
 
+def test_undo_to_a_name_server_that_has_lost_its_address_is_refused(shop: Api) -> None:
+    put(shop, "old", "A", "192.0.2.99")
+    set_servers(shop, "old.example.org").raise_for_status()
+    move = set_servers(shop, "ns1.example.org")
+    shop.call("DELETE", path_of("old", "A")).raise_for_status()
+    assert harms_of(undo(shop, move)) == ["name_server_missing"]
+
+
 def test_new_zone_with_a_mistyped_name_server_only_warns(api: Api) -> None:
     assert "ns11.example.org becomes a name server" in warnings_of(set_servers(api, "ns11.example.org"))[0]
 

@@ -32,6 +32,8 @@ from tests.visitors.world import (
 HistoryKind = Literal["random", "scenes", "upgrade"]
 
 USUAL_SEEDS = range(20)
+UPGRADE_SEEDS = (*USUAL_SEEDS, 42)
+"""The last one needs the evaluation at the end of an upgrade."""
 STEPS = 50
 OLD_FORMAT = 4
 _MAJORITY = ("ns1", "ns2")

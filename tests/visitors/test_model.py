@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.seeds import read_seeds
-from tests.visitors.run import USUAL_SEEDS, run_seed
+from tests.visitors.run import UPGRADE_SEEDS, USUAL_SEEDS, run_seed
 
 DRY_RUN_SEEDS = (312, 680)
 """Rare cases: an answer changes by weights, while the published endpoints stay."""
@@ -29,6 +29,6 @@ def test_promises_hold_in_every_scene(seed: int) -> None:
     run_seed(seed, "scenes")
 
 
-@pytest.mark.parametrize("seed", read_seeds("QDNS_VISITORS_SEEDS", USUAL_SEEDS))
+@pytest.mark.parametrize("seed", read_seeds("QDNS_VISITORS_SEEDS", UPGRADE_SEEDS))
 def test_promises_hold_from_the_end_of_an_upgrade(seed: int) -> None:
     run_seed(seed, "upgrade")

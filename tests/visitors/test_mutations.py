@@ -32,7 +32,7 @@ from node.state.changes import undo
 from node.zone import address_hints
 from node.zone.rrset import ALIAS, CNAME
 from tests.visitors.oracle import BrokenPromise
-from tests.visitors.run import USUAL_SEEDS, HistoryKind, run_seed
+from tests.visitors.run import UPGRADE_SEEDS, USUAL_SEEDS, HistoryKind, run_seed
 
 SEARCHED_SEEDS = range(100)
 
@@ -384,4 +384,5 @@ def test_model_fails_without_the_rule(rule: str) -> None:
 
 
 def test_usual_run_has_the_known_seeds() -> None:
-    assert {mutation.seed for mutation in MUTATIONS.values()} <= set(USUAL_SEEDS)
+    for mutation in MUTATIONS.values():
+        assert mutation.seed in (UPGRADE_SEEDS if mutation.kind == "upgrade" else USUAL_SEEDS)

@@ -52,7 +52,9 @@ class Node:
         return Committed(self.state.index + 1, self.do(command))
 
     def do(self, command: Command) -> object:
-        applied = apply_entry(self.state, self.state.index + 1, Entry(command, 0), self.keyring)
+        applied = apply_entry(
+            self.state, self.state.index + 1, Entry(command, 0, allow_empty=True), self.keyring
+        )
         self.state = applied.state
         self.served.state_changed(self.state, applied.changed)
         return applied.result

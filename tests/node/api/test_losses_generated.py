@@ -4,7 +4,8 @@ The oracle knows only the records before and after a write, and what its author 
 
 1. Of the name servers that a zone had and that were ours, the best one is as easy to find as before. Only a deletion
    with ``accept_loss`` is exempt, and an undo that takes name servers back. If none is ours before or after, those
-   inside the zone count. One that a dynamic update has entered from outside its zone protects nothing.
+   inside the zone count, if one has an address of its own. One that a dynamic update has entered from outside its zone
+   protects nothing.
 2. A record disappears from a zone only if the request names it, or if it is the cluster's own.
 3. A new subzone hides no address of its parent, unless its author accepts that.
 
@@ -172,7 +173,8 @@ def find_protected(before: Records, after: Records, intent: Intent, zone: str) -
     ours = before.ours(servers, intent)
     if ours or after.ours(after.served(zone, zone, "NS"), intent):
         return ours
-    return {server for server in servers if before.zone_of(server) == zone}
+    inside = {server for server in servers if before.zone_of(server) == zone}
+    return inside if any(before.rank(server) > INDIRECT for server in inside) else set()
 
 
 def iter_lost_name_servers(

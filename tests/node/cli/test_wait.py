@@ -489,7 +489,6 @@ def test_drain_waits_for_what_answered_before_the_service(
     is_deleted: bool,
     seconds: int,
 ) -> None:
-    put(cluster, "ns1", "192.0.2.53", 1800)
     put(cluster, "web", SERVER, 1800)
     name, type_, data = record.split()
     results = run_commands(

@@ -323,6 +323,11 @@ def test_only_name_server_inside_its_zone_keeps_its_address(imported: MemoryClus
     assert "a name server of shop.example" in refusal(imported, change(f"{SHOP_NS} A", zone=SHOP))
 
 
+def test_name_server_without_an_address_pins_no_wildcard(cluster: MemoryCluster) -> None:
+    accept(cluster, put_zone(SHOP, SHOP_NS), change(f"*.shop.example. A {OTHER}", zone=SHOP))
+    accept(cluster, change("*.shop.example. A", zone=SHOP))
+
+
 def test_format_5_does_not_know_that_name_server(imported: MemoryCluster) -> None:
     imported.state = replace(imported.state, format=5)
     accept(imported, change(f"{SHOP_NS} A", zone=SHOP))

@@ -58,6 +58,8 @@ def _put_zone(state: State, apex: Name, body: ZoneCreation, default_names: tuple
         settings = replace(settings, default_ttl=at_apex[SOA].ttl)
     if not servers:  # PowerDNS-Admin and octoDNS may add them later
         rrsets.append(as_deleted(default_servers))
+    elif NS not in at_apex:  # as in PowerDNS, they do not get the TTL of the SOA
+        rrsets.append(default_servers)
     return PutZone(apex, settings, tuple(rrsets), if_index=0)
 
 

@@ -283,7 +283,7 @@ def test_no_private_key_is_in_clear(world: World, tmp_path: Path) -> None:
     assert len(secrets) >= 12
     for number in range(SNAPSHOT_ENTRIES):
         assert nodes.api(
-            "PUT", 1, f"{PATH}/rrsets/key{number % 2}.{ZONE}/TXT", json={"rdatas": [f'"{number}"']}
+            "PUT", 1, f"{PATH}/rrsets/_key{number % 2}.{ZONE}/TXT", json={"rdatas": [f'"{number}"']}
         ).ok
     wait_until(lambda: "snapshot.written" in nodes.log(1), "a snapshot")
     report = tmp_path / "report.tar.gz"

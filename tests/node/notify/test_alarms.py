@@ -62,6 +62,8 @@ class Nodes:
         self.has_log = True
         self.halted: set[str] = set()
         """Nodes that report only their own problems."""
+        self.silent: set[str] = set()
+        """Nodes whose status does not arrive."""
         self.cannot_send: set[str] = set()
         self.errors: dict[str, NotificationError] = {}
         """What the receivers answer to the notifications of a problem, by its code."""
@@ -119,7 +121,11 @@ class Nodes:
                 shared = {name: json.dumps(alarms.shared()) for name, (_, alarms) in self.running.items()}
                 for rank, (name, (tracker, alarms)) in enumerate(self.running.items()):
                     tracker.update(problems if seen_by in ("", name) else (), now_ms=self.now_ms)
-                    peers = {peer: json.loads(text) for peer, text in shared.items() if peer != name}
+                    peers = {
+                        peer: json.loads(text)
+                        for peer, text in shared.items()
+                        if peer not in (name, *self.silent)
+                    }
                     is_halted = name in self.halted
                     view = ClusterView(
                         rank,
@@ -747,6 +753,29 @@ def test_old_answers_of_a_halted_node_are_sent_only_if_they_last() -> None:
     stepped_back = SeenProblem("data_outdated", "ns2", "warning", "ns2 has only old data")
     assert nodes.run(LONG, HALTED, stepped_back) == [("ns1", "problem.started", "node_halted ns2")]
     assert nodes.run(LONG, HALTED, outdated) == [("ns1", "problem.started", "data_outdated ns2")]
+
+
+def test_busy_node_ends_its_alarm_alone() -> None:
+    nodes = Nodes()
+    nodes.has_quorum = False
+    assert nodes.run(LONG, NO_QUORUM, seen_by="ns3") == [("ns3", "quorum.lost", "cluster")]
+    nodes.has_quorum = True
+    nodes.silent = {"ns3"}
+    sent = nodes.run(ROUNDS_TO_END + 1)
+    nodes.silent = set()
+    assert sent + nodes.run(LONG) == [("ns3", "quorum.restored", "cluster")]
+
+
+def test_node_that_is_behind_does_not_repeat_the_end_of_its_alarm() -> None:
+    nodes = Nodes()
+    nodes.has_quorum = False
+    assert nodes.run(LONG, NO_QUORUM, seen_by="ns3") == [("ns3", "quorum.lost", "cluster")]
+    nodes.has_quorum = True
+    frozen = nodes.running.pop("ns3")
+    assert nodes.run(LONG) == [("ns1", "quorum.restored", "cluster")]
+    nodes.running["ns3"] = frozen
+    nodes.halted = {"ns3"}
+    assert nodes.run(LONG) == []
 
 
 def test_quorum_is_not_back_while_a_halt_hides_its_loss() -> None:

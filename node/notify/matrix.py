@@ -2,9 +2,11 @@
 
 By itself, the plugin publishes keys even for a room without encryption, which replaces those of a person's client if
 the token comes from there. And it sends plain text if it cannot publish them, or cannot read the settings of the room.
+It also creates a room or an account that it does not find, and then reports as sent what nobody reads.
 """
 
 import hmac
+import re
 import sys
 import time
 from base64 import b64encode
@@ -13,8 +15,12 @@ from http import HTTPStatus
 from typing import Any
 from urllib.parse import quote
 
+from node.state.notification import NotificationError
+
 _CACHE_S = 60
 """Seconds until the server is asked again who reads an encrypted room. Apprise would wait 20 days."""
+_ROOM_ID_WITHOUT_SERVER = re.compile(r"![A-Za-z0-9_-]{43}")
+"""From room version 12 on, the ID of a room is the hash of its first event."""
 
 
 def adapt_matrix(plugin: Any) -> None:
@@ -26,6 +32,9 @@ def adapt_matrix(plugin: Any) -> None:
         # Only the verification of the device needs its keys before the room is known.
         _e2ee_setup=lambda: not plugin.autoverify or _publish_keys(plugin),
         _e2ee_room_encrypted=partial(_prepare_room, plugin),
+        _register=lambda: False,
+        _fetch=partial(_fetch, plugin),
+        _room_join=partial(_join_room, plugin, appends_server=plugin.hsreq),
     )
     if plugin.password and not plugin.user:
         plugin._e2ee_account = _derive_keys(plugin)  # noqa: SLF001
@@ -39,6 +48,21 @@ def begin_matrix_message(plugin: Any) -> None:
     plugin.home_server = plugin.user_id and plugin.home_server
     # Without a room in the URL, Apprise would keep the rooms that the account was in at the first message.
     plugin.rooms = list(plugin.rooms_of_url)
+
+
+def _fetch(plugin: Any, path: str, *args: Any, **options: Any) -> Any:
+    """Send a request, unless it creates a room. Raises ``NotificationError``."""
+    if path == "/createRoom":
+        raise NotificationError(
+            "the room does not exist; create it, invite the account, and put its address or ID into the URL"
+        )
+    return type(plugin)._fetch(plugin, path, *args, **options)  # noqa: SLF001
+
+
+def _join_room(plugin: Any, room: str, *, appends_server: bool) -> Any:
+    """Join a room; return its ID, or None."""
+    plugin.hsreq = appends_server and not _ROOM_ID_WITHOUT_SERVER.fullmatch(room)
+    return type(plugin)._room_join(plugin, room)  # noqa: SLF001
 
 
 def _derive_keys(plugin: Any) -> Any:

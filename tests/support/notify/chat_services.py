@@ -139,6 +139,7 @@ class Matrix(ChatService):
 
     RATES: ClassVar = {"/login$": (5, 1 / 0.003), "/send/": (10, 5.0), "/join/": (10, 10.0)}
     TOKEN = "syt_token_of_one_device"
+    ROOM_ID = "!" + "Room_of-version_12" * 2 + "0123456"
 
     def __init__(self, clock_s: Callable[[], float] = time.monotonic) -> None:
         super().__init__(clock_s)
@@ -173,12 +174,10 @@ class Matrix(ChatService):
             key = request.fields["device_keys"]["keys"][f"ed25519:{device}"]
             self.signing_keys.setdefault(device, set()).add(key)
         if "/join/" in path:
-            if not path.endswith("#dns:example.test"):
-                return ChatReply(403, {"errcode": "M_FORBIDDEN"})
+            if path.partition("/join/")[2] not in ("#dns:example.test", self.ROOM_ID):
+                return ChatReply(404, {"errcode": "M_NOT_FOUND"})
             self.is_member = True
-        return ChatReply(
-            200, {"user_id": "@dns:example.test", "device_id": device, "room_id": "!a:example.test"}
-        )
+        return ChatReply(200, {"user_id": "@dns:example.test", "device_id": device, "room_id": self.ROOM_ID})
 
     def _handle_room(self, request: ChatRequest, device: str) -> ChatReply:
         if not self.is_member:
@@ -305,13 +304,15 @@ class Slack(ChatService):
     """Source: docs.slack.dev, "Rate limits" and "Truncating content". The size of its "short bursts" is not given.
 
     The size is confirmed only by quotations of that page, and for the field ``text``. For an attachment, it is assumed.
+    By the changelog of 13 July 2026, a phone's notification has only that field.
     """
 
     RATES: ClassVar = {"": (1, 1.0)}
 
     def handle(self, request: ChatRequest) -> ChatReply:
         (attachment,) = request.fields["attachments"]
-        return self.post(unescape(f"{attachment['title']}\n{attachment['text'][:40_000]}"), "ok")
+        lines = (request.fields["text"][:40_000], attachment.get("title"), attachment["text"][:40_000])
+        return self.post(unescape("\n".join(filter(None, lines))), "ok")
 
 
 class Teams(ChatService):

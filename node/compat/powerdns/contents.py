@@ -6,10 +6,11 @@ PowerDNS stores text, and clients compare what they read with what they wrote. S
 
 import base64
 import re
+from typing import NamedTuple
 
 from node.zone.address_hints import SVCB_TYPES
 from node.zone.rdata_text import rdata_to_text
-from node.zone.rrset import AAAA, CAA, CDNSKEY, CDS, DNSKEY, DS, RRSIG, SOA, TXT
+from node.zone.rrset import AAAA, CAA, CDNSKEY, CDS, DNSKEY, DS, RRSIG, SOA, TXT, RRset, split_records
 
 _CERT = 37
 _NID = 104
@@ -25,6 +26,24 @@ _FIELDS_BEFORE_DATA = {
 _STRING_TYPES = frozenset({TXT, 13, 35, 99, 256, CAA, *SVCB_TYPES})
 """Types in which case matters: also HINFO, NAPTR, SPF and URI."""
 _QUOTED_PARAMETER = re.compile(r' (mandatory|alpn|port|ipv4hint|ipv6hint)="([^"\\ ]*)"')
+
+
+class ShownRecord(NamedTuple):
+    """A record with the text that clients read."""
+
+    content: str
+    is_disabled: bool
+    rdata: bytes
+
+
+def list_records(rrset: RRset) -> list[ShownRecord]:
+    """Return the records by their text, which is the order in which PowerDNS-Admin pairs them with comments."""
+    texts = dict(rrset.written.texts) if rrset.written else {}
+    return sorted(
+        ShownRecord(texts.get(rdata) or record_content(rrset.type, rdata), is_disabled, rdata)
+        for is_disabled, rdatas in zip((False, True), split_records(rrset), strict=True)
+        for rdata in rdatas
+    )
 
 
 def record_content(type_: int, rdata: bytes) -> str:

@@ -16,14 +16,15 @@ from node.api.v1.dnssec import SignBody, export_key, sign, sign_with_keys, unsig
 from node.api.v1.models import KEY_CHARACTERS_MAX, KeyFile
 from node.api_types.builders.dnssec import ds_texts
 from node.compat.powerdns.bodies import PowerDnsBody
+from node.compat.powerdns.contents import record_content
 from node.compat.powerdns.handlers import find_zone, no_content, powerdns_route
 from node.compat.powerdns.rows import Row
+from node.compat.powerdns.zone_settings import find_ending_signing, refuse_while_ending
 from node.state.state import Accepted, State
 from node.util.shell import quote_word
 from node.zone.dnssec.key_algorithms import BY_NUMBER
 from node.zone.dnssec.keys import ZoneKey
 from node.zone.name import Name, format_name
-from node.zone.rdata_text import rdata_to_text
 from node.zone.rrset import DNSKEY
 
 _ALGORITHMS = {
@@ -53,7 +54,10 @@ class CryptokeyState(PowerDnsBody):
         """Refuse a key that is not in use."""
         for key, value in (("active", self.active), ("published", self.published)):
             if not value:
-                yield key, f"the keys of a zone are always {key}; delete it to stop signing"
+                yield (
+                    key,
+                    f"must be true, because the keys of a zone are always {key}; delete a key to stop signing",
+                )
 
 
 class CryptokeyBody(CryptokeyState):
@@ -61,6 +65,7 @@ class CryptokeyBody(CryptokeyState):
 
     echoed = frozenset({"type", "id", "dnskey", "ds", "cds", "flags"})
 
+    active: Annotated[bool, Meta(description="must be true; as in PowerDNS, that is not the default")] = False
     keytype: Literal["ksk", "csk"] = "csk"
     bits: Annotated[int, Meta(description="of a new key")] = 0
     algorithm: str | int = "ecdsa256"
@@ -73,8 +78,7 @@ def list_cryptokeys(context: ApiContext, request: Request) -> Response:
     """PowerDNS: List the keys without their private parts."""
     state = context.state()
     zone = find_zone(state, request).name
-    keys = state.signing[zone].keys if zone in state.signing else ()
-    return json_response([_row(state, zone, key) for key in keys])
+    return json_response([_row(state, zone, key) for key in _list_keys(state, zone)])
 
 
 @powerdns_route("GET", _KEY, "cluster:admin", accepts_zone_scopes=True)
@@ -93,6 +97,8 @@ def post_cryptokey(context: ApiContext, request: Request) -> Proposal:
     """PowerDNS: Sign the zone with a new or an imported key."""
     zone = find_zone(context.state(), request).name
     body = read_model(CryptokeyBody, request)
+    if find_ending_signing(context.state(), zone) is not None:  # ``SignZone`` would bring the deleted key back
+        raise refuse_while_ending(zone, "a new key")
 
     def answer(state: State, _accepted: Accepted) -> Response:
         return json_response(_row(state, zone, state.signing[zone].keys[-1]), status=201)
@@ -115,29 +121,42 @@ def post_cryptokey(context: ApiContext, request: Request) -> Proposal:
 def put_cryptokey(context: ApiContext, request: Request) -> Response:
     """PowerDNS: Accept that a key stays active."""
     state = context.state()
-    _key(state, find_zone(state, request).name, request)
+    zone = find_zone(state, request).name
+    key = _key(state, zone, request)
     if request.body:
         read_model(CryptokeyState, request)
+    if key not in state.signing[zone].published_keys:
+        hint = f"qdns dnssec status {quote_word(format_name(zone))}"
+        raise Problem(
+            "conflict", f"a change of the algorithm decides when the key {key.tag} is published", hint
+        )
     return Response(status_code=204)
 
 
 @powerdns_route("DELETE", _KEY, "records:write", accepts_zone_scopes=True)
 def delete_cryptokey(context: ApiContext, request: Request) -> Proposal:
-    """PowerDNS: Stop signing the zone, when its DS is gone."""
+    """PowerDNS: Delete the only key, which stops signing when the DS is gone."""
     state = context.state()
     zone = find_zone(state, request).name
-    if _key(state, zone, request) not in state.signing[zone].ksks:
+    key = _key(state, zone, request)
+    if len(state.signing[zone].keys) > 1:
         raise Problem(
-            "invalid",
-            "the ZSK signs the zone",
-            f"to replace both keys: qdns dnssec roll {quote_word(format_name(zone))}",
+            "conflict",
+            f"{format_name(zone)} has several keys, of which {key.tag} cannot be deleted alone",
+            "to stop signing, set dnssec to false; a roll-over removes old keys by itself: "
+            f"qdns dnssec status {quote_word(format_name(zone))}",
         )
     return Proposal(unsign(context, zone), no_content)
 
 
+def _list_keys(state: State, zone: Name) -> tuple[ZoneKey, ...]:
+    is_signed = zone in state.signing and find_ending_signing(state, zone) is None
+    return state.signing[zone].keys if is_signed else ()
+
+
 def _key(state: State, zone: Name, request: Request) -> ZoneKey:
     """Return the key of the path. Raises ``Problem``."""
-    keys = {str(key.tag): key for key in state.signing[zone].keys} if zone in state.signing else {}
+    keys = {str(key.tag): key for key in _list_keys(state, zone)}
     key = keys.get(request.values["key"])
     if key is None:
         raise Problem("not_found", "Not Found")
@@ -157,7 +176,7 @@ def _row(state: State, zone: Name, key: ZoneKey) -> Row:
         "flags": key.flags,
         "algorithm": BY_NUMBER[key.algorithm].mnemonic,
         "bits": key.bits,
-        "dnskey": rdata_to_text(DNSKEY, key.dnskey),
+        "dnskey": record_content(DNSKEY, key.dnskey),
         "ds": ds,
         "cds": ds,
     }

@@ -49,6 +49,14 @@ def render_powerdns_problem(problem: Problem, _state: State) -> Response:
     return json_response({"error": text}, status=status, headers=problem.headers)
 
 
+def _render_refused_deletion(problem: Problem, state: State) -> Response:
+    """Return a problem with a status that PowerDNS-Admin does not take for a successful deletion."""
+    response = render_powerdns_problem(problem, state)
+    if response.status_code in (400, 409, 422):
+        response.status_code = 412
+    return response
+
+
 def powerdns_route(method: str, pattern: str, scope: str, *, accepts_zone_scopes: bool = False) -> Route:
     """Return a route whose problems are rendered as PowerDNS does."""
     bytes_max = ENTRY_BYTES_MAX if method in ("POST", "PATCH") else None  # many records in one request
@@ -56,7 +64,7 @@ def powerdns_route(method: str, pattern: str, scope: str, *, accepts_zone_scopes
         method,
         pattern,
         scope,
-        render_problem=render_powerdns_problem,
+        render_problem=_render_refused_deletion if method == "DELETE" else render_powerdns_problem,
         body_bytes_max=bytes_max,
         accepts_zone_scopes=accepts_zone_scopes,
     )
@@ -242,7 +250,10 @@ def export_zone(context: ApiContext, request: Request) -> Reply:
     zone = find_zone(state, request)
     own = (own_rrset(state, zone.name, rrset) for rrset in until_cancelled(zone.iter_rrsets()))
     lines = iter_lines((rrset for rrset in own if rrset is not None), zone.name)
-    return PlainTextResponse("".join(map(escape_controls, lines)))
+    text = "".join(map(escape_controls, lines))
+    if JSON in request.headers.get("accept", "").lower():
+        return json_response({"zone": text})
+    return PlainTextResponse(text)
 
 
 def find_zone(state: State, request: Request) -> Zone:

@@ -5,34 +5,23 @@ difference when endpoints are withdrawn.
 """
 
 from collections.abc import Iterable, Iterator
-from operator import itemgetter
 from typing import Any
 
 from msgspec.structs import asdict
 
 from node.api.name_order import NameOrder
-from node.compat.etcd.keys import plain_comment
-from node.compat.powerdns.contents import record_content
+from node.compat.powerdns.comments import list_comments
+from node.compat.powerdns.contents import list_records
 from node.health.service import Service
 from node.state.apply.signing import own_rrsets
 from node.state.state import ServiceState, State
 from node.zone.name import Name, format_name, to_text
-from node.zone.rrset import (
-    AAAA,
-    COMMENT_CHARACTERS_MAX,
-    A,
-    RRset,
-    WrittenComment,
-    WrittenForm,
-    split_records,
-    type_to_text,
-)
+from node.zone.rrset import AAAA, A, RRset, WrittenComment, type_to_text
 from node.zone.zone import Zone
 
 Row = dict[str, Any]
 
 SERVER = "/api/v1/servers/localhost"
-_PLAIN_FORM = WrittenForm()
 _BYTES_PER_ROW = 100
 
 
@@ -78,30 +67,9 @@ def name_rows(state: State, zone: Zone, name: Name) -> Iterator[Row]:
         yield from _service_rows(stored)
 
 
-def join_comments(comments: Iterable[WrittenComment]) -> str:
-    """Join comments into the single comment that other interfaces show. Some programs send empty comments."""
-    return "; ".join(comment.content for comment in comments if comment.content)[:COMMENT_CHARACTERS_MAX]
-
-
-def comments_of_records(rrset: RRset) -> tuple[WrittenComment, ...]:
-    """Return the different comments of the records as comments of the RRset."""
-    texts = dict.fromkeys(map(plain_comment, rrset.comment_texts))
-    return tuple(WrittenComment(text, "", 0) for text in texts if text)
-
-
 def _rrset_row(rrset: RRset) -> Row:
-    written = rrset.written or _PLAIN_FORM
-    texts = dict(written.texts)
-    records = []
-    for is_disabled, rdatas in zip((False, True), split_records(rrset), strict=True):
-        for rdata in rdatas:
-            content = texts.get(rdata) or record_content(rrset.type, rdata)
-            records.append({"content": content, "disabled": is_disabled})
-    records.sort(key=itemgetter("content"))  # PowerDNS-Admin pairs records and comments in this order
-    comments = comments_of_records(rrset) if rrset.comments else ()
-    if len(comments) <= 1 and join_comments(written.comments) == join_comments(comments):
-        comments = written.comments  # no other interface has changed them
-    return _row(rrset.name, rrset.type, rrset.ttl, records, comments)
+    records = [{"content": record.content, "disabled": record.is_disabled} for record in list_records(rrset)]
+    return _row(rrset.name, rrset.type, rrset.ttl, records, list_comments(rrset))
 
 
 def _is_of(address: str, type_: int) -> bool:

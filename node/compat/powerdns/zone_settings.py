@@ -18,8 +18,9 @@ from node.compat.powerdns.rows import SERVER, Row, is_loaded
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.model.command import SetZoneMetadata, Step
 from node.state.model.secondary_types import PromoteZone, SecondaryZone
-from node.state.state import State
+from node.state.state import State, ZoneSigning
 from node.util.addresses import parse_endpoint
+from node.util.shell import quote_word
 from node.zone.name import Name, format_name, to_text
 from node.zone.rdata_text import rdata_to_text
 from node.zone.rrset import NSEC3PARAM
@@ -75,11 +76,31 @@ def read_id(text: str) -> Name:
     return read_name(re.sub(r"=([0-9A-Fa-f]{2})", lambda match: chr(int(match[1], 16)), text))
 
 
+def find_ending_signing(state: State, zone: Name) -> ZoneSigning | None:
+    """Return how a zone is signed if that is being turned off, or else None.
+
+    PowerDNS stops at once, and clients expect to read that back. DNS keeps the keys for as long as resolvers need them.
+    """
+    signing = state.signing.get(zone)
+    return signing if signing is not None and signing.step in ("withdraw-ds", "unsign") else None
+
+
+def refuse_while_ending(zone: Name, wanted: str) -> Problem:
+    """Return the refusal of what needs a zone whose former signatures are gone."""
+    return Problem(
+        "conflict",
+        f"{format_name(zone)} cannot get {wanted} yet, because it is still signed with its former key",
+        f"wait until that has ended: qdns dnssec status {quote_word(format_name(zone))}; "
+        "while the zone waits for the removal of its DS, setting dnssec to true keeps that key",
+    )
+
+
 def zone_row(state: State, zone: Zone) -> Row:
     """Show a zone without its records."""
     stored = {key: values[0] for key, values in state.zone_metadata.get(zone.name, ()) if values}
     serial = zone.serial if is_loaded(state, zone.name) else 0
-    nsec3 = zone.get(zone.name, NSEC3PARAM)
+    is_signed = zone.is_signed and find_ending_signing(state, zone.name) is None
+    nsec3 = zone.get(zone.name, NSEC3PARAM) if is_signed else None
     row: Row = DEFAULTS | {
         "id": zone_id(zone.name),
         "name": to_text(zone.name),
@@ -90,7 +111,7 @@ def zone_row(state: State, zone: Zone) -> Row:
         "edited_serial": serial,
         "notified_serial": serial,
         "last_check": 0,
-        "dnssec": zone.is_signed,
+        "dnssec": is_signed,
         "presigned": zone.is_signed and zone.name not in state.signing,
         "nsec3param": "" if nsec3 is None else rdata_to_text(NSEC3PARAM, nsec3.rdatas[0]),
         "soa_edit_api": stored.get("soa_edit_api", ""),
@@ -203,6 +224,11 @@ def _signing_steps(context: ApiContext, zone: Name, changed: Row) -> list[Step]:
             "invalid", f"nsec3param {nsec3[:80]} is not supported", f"{_NSEC3_PARAMETERS}, as RFC 9276 says"
         )
     if changed.get("dnssec"):
+        ending = find_ending_signing(context.state(), zone)
+        if ending is not None and ending.step == "unsign":
+            raise refuse_while_ending(zone, "new signatures")
+        if ending is not None and nsec3 and not ending.nsec3:
+            raise refuse_while_ending(zone, "NSEC3")
         return [sign(context, zone, SignBody(nsec3=bool(nsec3)))]
     if nsec3 is not None:
         raise Problem("invalid", "nsec3param can only be set in the request that turns dnssec on")

@@ -28,6 +28,7 @@ SCHEMA = Path("/usr/share/pdns-backend-sqlite3/schema/schema.sqlite3.sql")
 pytestmark = [
     pytest.mark.live,
     pytest.mark.safety,
+    pytest.mark.xdist_group("powerdns_api"),
     needs("pdns_server"),
     pytest.mark.skipif(not SCHEMA.exists(), reason="needs PowerDNS with SQLite"),
 ]
@@ -162,7 +163,8 @@ class Generator:
         return rrset | self.some({"comments": [[], self.comments()]})
 
     def comments(self) -> list[Json]:
-        texts = self.chance.sample(["one", "", "two; three", "long " * 70], self.chance.randint(1, 2))
+        """Two or three comments could be as many as the records, and would then stay with those."""
+        texts = self.chance.sample(["one", "", "two; three", "long " * 70], self.chance.choice([1, 4]))
         return [
             {"content": text, "account": self.chance.choice(["", "jane"]), "modified_at": 5} for text in texts
         ]
@@ -372,7 +374,7 @@ def connect(api_port: int, dns_port: int) -> Iterator[Server]:
         yield Server(client, ("127.0.0.1", dns_port))
 
 
-@pytest.fixture(name="theirs")
+@pytest.fixture(name="theirs", scope="module")
 def _theirs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
     folder = tmp_path_factory.mktemp("pdns")
     port = free_port()
@@ -391,10 +393,10 @@ def _theirs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
             yield server
 
 
-@pytest.fixture(name="ours")
-def _ours(tmp_path: Path) -> Iterator[Server]:
+@pytest.fixture(name="ours", scope="module")
+def _ours(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
     with (
-        Process(tmp_path, NODE_CONFIG, {"encryption": "ab" * 32}) as node,
+        Process(tmp_path_factory.mktemp("node"), NODE_CONFIG, {"encryption": "ab" * 32}) as node,
         connect(node.api, node.port) as server,
     ):
         assert server.client.delete("/zones/example.org.").status_code == 204
@@ -409,7 +411,8 @@ def test_generated_requests(theirs: Server, ours: Server) -> None:
     for number in range(REQUESTS):
         call = generator.next_call()
         status, body = send(theirs, call)
-        assert send(ours, call) == (status, body), (number, call)
+        expected = 412 if (call.method, status) == ("DELETE", 422) else status
+        assert send(ours, call) == (expected, body), (number, call)
         statuses[status] += 1
         if not call.zone:
             continue
@@ -427,3 +430,102 @@ def test_generated_requests(theirs: Server, ours: Server) -> None:
     print(f"statuses {dict(statuses)}, {answers} answers with records")
     assert set(statuses) == {200, 201, 204, 404, 409, 422}
     assert answers > REQUESTS // 4
+
+
+PRIVATE_KEY = f"Private-key-format: v1.2\nAlgorithm: 15 (ED25519)\nPrivateKey: {BASE64[:42]}A=\n"
+NEW_KEY = {"keytype": "csk", "active": True}
+KEY_CALLS = {
+    "sign": Call("PUT", "", {"dnssec": True}),
+    "sign-nsec3": Call("PUT", "", {"dnssec": True, "nsec3param": "1 0 0 -"}),
+    "unsign": Call("PUT", "", {"dnssec": False}),
+    "nsec3": Call("PUT", "", {"nsec3param": "1 0 0 -"}),
+    "nsec": Call("PUT", "", {"nsec3param": ""}),
+    "add": Call("POST", "/cryptokeys", NEW_KEY),
+    "add-ksk": Call("POST", "/cryptokeys", NEW_KEY | {"keytype": "ksk", "algorithm": "ecdsa256", "bits": 256}),
+    "add-zsk": Call("POST", "/cryptokeys", NEW_KEY | {"keytype": "zsk"}),
+    "add-ed25519": Call("POST", "/cryptokeys", NEW_KEY | {"algorithm": "ed25519"}),
+    "add-p384": Call("POST", "/cryptokeys", NEW_KEY | {"algorithm": "ecdsa384"}),
+    "add-inactive": Call("POST", "/cryptokeys", NEW_KEY | {"active": False}),
+    "add-without-state": Call("POST", "/cryptokeys", {"keytype": "csk"}),
+    "add-unpublished": Call("POST", "/cryptokeys", NEW_KEY | {"published": False}),
+    "import": Call("POST", "/cryptokeys", NEW_KEY | {"privatekey": PRIVATE_KEY}),
+    "activate": Call("PUT", "/cryptokeys/{id}", {"active": True, "published": True}),
+    "deactivate": Call("PUT", "/cryptokeys/{id}", {"active": False}),
+    "unpublish": Call("PUT", "/cryptokeys/{id}", {"active": True, "published": False}),
+    "delete": Call("DELETE", "/cryptokeys/{id}"),
+}
+SIGNING = {"sign", "sign-nsec3", "add", "add-ksk", "add-ed25519", "import"}
+KEY_HISTORIES = {
+    "": SIGNING | {"unsign", "nsec"},
+    "add": {"sign", "unsign", "nsec", "activate", "delete"},
+    "sign-nsec3": {"sign", "sign-nsec3", "unsign", "nsec3", "activate", "delete"},
+    "add delete": {"sign", "unsign", "nsec"},
+    "sign unsign": {"sign", "unsign", "nsec"},
+    "add roll": {"sign", "unsign", "nsec", "activate"},
+}
+"""What has happened to a zone, and the requests that the node then accepts."""
+
+
+class SignedZone:
+    """A new zone on one server."""
+
+    def __init__(self, server: Server, name: str) -> None:
+        self._client = server.client
+        self._name = name
+        self._path = path_of(name)
+        self._id = 0
+        """The ID of the newest key, also if it has been deleted."""
+        body = {"name": name, "kind": "Native", "nameservers": ["ns1.example.net."]}
+        self._client.post("/zones", json=body).raise_for_status()
+
+    def send(self, word: str) -> httpx.Response:
+        call = KEY_CALLS[word]
+        response = self._client.request(call.method, self._path + call.path.format(id=self._id), json=call.body)
+        self._id = next((key["id"] for key in reversed(self._list_keys())), self._id)
+        return response
+
+    def roll(self) -> httpx.Response:
+        """Begin a roll-over on a node, which this API cannot."""
+        url = self._client.base_url.copy_with(path=f"/v1/zones/{self._name}/dnssec/roll")
+        return self._client.post(url, json={})
+
+    def show(self) -> Json:
+        """Return what a client reads, without what is random."""
+        zone = self._client.get(self._path).json()
+        fields = ("keytype", "active", "published", "flags", "algorithm", "bits")
+        keys = [
+            {field: key[field] for field in fields} | {"dnskey": [len(word) for word in key["dnskey"].split()]}
+            for key in self._list_keys()
+        ]
+        return {"dnssec": zone["dnssec"], "nsec3param": zone["nsec3param"], "keys": keys}
+
+    def _list_keys(self) -> list[Json]:
+        return list(self._client.get(f"{self._path}/cryptokeys").json())
+
+
+@pytest.mark.parametrize("history", KEY_HISTORIES)
+def test_request_about_keys_has_the_effect_of_powerdns_or_is_refused(
+    theirs: Server, ours: Server, history: str
+) -> None:
+    accepted = set()
+    for word, call in KEY_CALLS.items():
+        name = f"{word}.{history.replace(' ', '-') or 'new'}.test."
+        their_zone = SignedZone(theirs, name)
+        our_zone = SignedZone(ours, name)
+        for earlier in history.split():
+            their_zone.send("add" if earlier == "roll" else earlier).raise_for_status()
+            (our_zone.roll() if earlier == "roll" else our_zone.send(earlier)).raise_for_status()
+        before = our_zone.show()
+        assert before == their_zone.show()
+
+        response = our_zone.send(word)
+        if response.is_success:
+            accepted.add(word)
+            assert response.status_code == their_zone.send(word).status_code, word
+            assert our_zone.show() == their_zone.show(), word
+        else:
+            assert response.status_code in (404, 412 if call.method == "DELETE" else 422), word
+            assert our_zone.show() == before, word
+        for server in (theirs, ours):  # the searches of the other test would find them
+            server.client.delete(path_of(name)).raise_for_status()
+    assert accepted == KEY_HISTORIES[history]

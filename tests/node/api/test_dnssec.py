@@ -277,9 +277,20 @@ def test_powerdns_cryptokeys(api: Api) -> None:
     assert api.get(zone).json()["dnssec"] is True
     assert "PrivateKey: " in api.get(key).json()["privatekey"]
     assert [api.put(key, json={"active": active}).status_code for active in (True, False)] == [204, 422]
-    assert api.call("POST", keys, json={"algorithm": "rsasha256"}).status_code == 422
+    assert api.call("POST", keys, json={"active": True, "algorithm": "rsasha256"}).status_code == 422
     assert api.call("DELETE", key).status_code == 204
     assert api.put(zone, json={"dnssec": True}).status_code == 204
+
+
+def test_powerdns_client_cannot_steer_a_roll_over(api: Api) -> None:
+    keys = "/api/v1/servers/localhost/zones/example.org./cryptokeys"
+    api.put(PATH, json={})
+    api.call("POST", f"{PATH}/roll", json={"algorithm": "ed25519"})
+    signing = api.cluster.state.signing[ZONE]
+    old, new = (f"{keys}/{key['id']}" for key in api.get(keys).json())
+    assert [api.call("DELETE", key).status_code for key in (old, new)] == [412, 412]
+    assert api.put(new, json={"active": True, "published": True}).status_code == 422
+    assert api.cluster.state.signing[ZONE] == signing
 
 
 def test_powerdns_creates_signed_zones(api: Api) -> None:

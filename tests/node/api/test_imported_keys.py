@@ -77,7 +77,7 @@ def test_the_zone_shows_which_file_has_which_key(api: Api) -> None:
     assert [(key["tag"], key["role"]) for key in api.get(f"{PATH}/dnssec").json()["keys"]] == roles
     cryptokeys = "/api/v1/servers/localhost/zones/example.org./cryptokeys"
     assert [(key["id"], key["keytype"]) for key in api.get(cryptokeys).json()] == roles
-    assert api.call("DELETE", f"{cryptokeys}/{ZSK.tag}").status_code == 422
+    assert [api.call("DELETE", f"{cryptokeys}/{tag}").status_code for tag, _ in roles] == [412, 412]
 
 
 def test_a_refusal_names_the_key_that_is_needed(api: Api) -> None:

@@ -136,6 +136,41 @@ def test_comment_of_a_powerdns_client_belongs_to_the_rrset(api: Api) -> None:
         assert powerdns_comments(api) == written
 
 
+@pytest.mark.parametrize(
+    "wanted",
+    [
+        {"c": "", "b": "two", "a": "one"},
+        {"a": "", "b": "two", "c": "two"},
+        {"a": "two", "b": "one"},
+        {"c": "one", "d": "two"},
+        {"a": "same", "b": "same"},
+    ],
+)
+@pytest.mark.parametrize("account", ["", "ann"])
+def test_powerdns_panel_has_a_comment_beside_each_record(
+    api: Api, wanted: dict[str, str], account: str
+) -> None:
+    given = {
+        text: {"content": comment, "account": account, "modified_at": 0} for text, comment in wanted.items()
+    }
+    step = change("REPLACE", NAME, "TXT", *(f'"{text}"' for text in wanted), comments=list(given.values()))
+    assert patch(api, step).status_code == 204
+    assert comments(api) == wanted
+    assert powerdns_comments(api) == [given[text] for text in sorted(given)]
+
+
+def test_powerdns_panel_sees_the_comments_of_other_interfaces_beside_their_records(api: Api) -> None:
+    add(api, "0")
+    add(api, "aa", comment="one")
+    assert [comment["content"] for comment in powerdns_comments(api)] == ["", "one", "one", "two"]
+
+
+def test_powerdns_client_reorders_records_and_sends_all_comments_back(api: Api) -> None:
+    step = change("REPLACE", NAME, "TXT", '"b"', '"a"', comments=powerdns_comments(api))
+    assert patch(api, step).status_code == 204
+    assert comments(api) == BOTH
+
+
 def test_powerdns_client_removes_a_record_and_sends_all_comments_back(api: Api) -> None:
     step = change("REPLACE", NAME, "TXT", '"b"', comments=powerdns_comments(api))
     assert patch(api, step).status_code == 204

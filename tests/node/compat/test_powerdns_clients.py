@@ -395,3 +395,8 @@ def test_external_dns_creates_before_it_deletes(api: Api, old: str, new: str) ->
     assert f"{old} is replaced" in replies[1].headers["Qdns-Warning"]
     assert powerdns.records(api, name, old) == []
     assert powerdns.records(api, name, new) == [data[new]]
+
+
+def test_powerdns_admin_exports_a_zone(api: Api) -> None:
+    path = f"{ZONES}/example.org/export"
+    assert api.get(path, headers={"Accept": "application/json; q=1"}).json() == {"zone": api.get(path).text}

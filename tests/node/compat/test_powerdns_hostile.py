@@ -120,7 +120,7 @@ def with_comment(**comment: Any) -> dict[str, Any]:
 def test_bad_request_is_refused(api: Api, method: str, path: str, body: Any) -> None:
     zones = api.cluster.state.zones
     response = api.call(method, path, content=json.dumps(body), headers={"Content-Type": "application/json"})
-    assert response.status_code in (400, 404, 422), response.text
+    assert response.status_code in (400, 404, 412, 422), response.text
     assert zones is api.cluster.state.zones
 
 
@@ -199,7 +199,7 @@ def test_metadata_without_an_equivalent_is_refused(api: Api, kind: str, reason: 
     body = {"kind": kind, "metadata": ["a"]}
     for method, url in (("POST", path), ("PUT", f"{path}/{kind}"), ("DELETE", f"{path}/{kind}")):
         response = api.call(method, url, json=None if method == "DELETE" else body)
-        assert response.status_code == 422
+        assert response.status_code == (412 if method == "DELETE" else 422)
         assert reason in response.text
     assert api.get(f"{path}/{kind}").json()["metadata"] == []
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import ssl
-from asyncio.sslproto import SSLProtocol
+from asyncio.sslproto import SSLProtocol, _SSLProtocolTransport
 from typing import Protocol
 
 _BUFFER_BYTES = 32 * 1024
@@ -18,6 +18,17 @@ class Countable(Protocol):
         """Stop counting the connection; may be called twice."""
 
 
+class _Transport(_SSLProtocolTransport):
+    """Stays usable if it is closed after the client has hung up, like a transport without TLS.
+
+    That of asyncio then forgets its protocol, and most methods raise ``AttributeError``.
+    """
+
+    def close(self) -> None:
+        if not self._closed:
+            super().close()
+
+
 class TlsProtocol(SSLProtocol):
     """TLS under ``protocol``; made by the factory of a ``create_server`` that has no ``ssl``.
 
@@ -26,6 +37,7 @@ class TlsProtocol(SSLProtocol):
     """
 
     max_size = _BUFFER_BYTES
+    _app_transport: _SSLProtocolTransport | None  # type: ignore[assignment]  # the stubs lack None
 
     def __init__(self, protocol: Countable, context: ssl.SSLContext, handshake_s: float) -> None:
         super().__init__(
@@ -38,6 +50,11 @@ class TlsProtocol(SSLProtocol):
             ssl_shutdown_timeout=handshake_s,
         )
         self._countable = protocol
+
+    def _get_app_transport(self) -> _SSLProtocolTransport:
+        if self._app_transport is None:
+            self._app_transport = _Transport(self._loop, self)
+        return self._app_transport
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         """Begin the handshake unless there are too many connections (asyncio's call)."""

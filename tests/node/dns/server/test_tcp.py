@@ -220,3 +220,41 @@ def test_failed_tls_handshake_frees_buffers(tmp_path: Path) -> None:
         serve(test, tls_settings(tmp_path, trustme.CA()), lambda: view(ZONES))
     finally:
         gc.enable()
+
+
+def test_tls_transport_is_usable_after_the_client_has_hung_up(tmp_path: Path) -> None:
+    """The HTTP server closes the transport of a client that is gone, and then asks what is left to send."""
+    authority = trustme.CA()
+    context = server_context(tmp_path, authority, "ns1.example")
+
+    async def count_unsent_bytes() -> int:
+        loop = asyncio.get_running_loop()
+        hung_up = loop.create_future()
+
+        class Server(asyncio.Protocol):
+            def open(self, _transport: asyncio.Transport) -> bool:
+                return True
+
+            def forget(self) -> None:
+                pass
+
+            def connection_made(self, transport: asyncio.BaseTransport) -> None:
+                self.transport = transport
+
+            def connection_lost(self, _exc: Exception | None) -> None:
+                hung_up.set_result(self.transport)
+
+        async with await loop.create_server(
+            lambda: TlsProtocol(Server(), context, 30), "127.0.0.1", 0
+        ) as server:
+            address = server.sockets[0].getsockname()
+            _, writer = await asyncio.open_connection(
+                *address, ssl=client_context(authority), server_hostname="ns1.example"
+            )
+            writer.close()
+            transport = await hung_up
+            await writer.wait_closed()
+        transport.close()
+        return int(transport.get_write_buffer_size())
+
+    assert asyncio.run(count_unsent_bytes()) == 0

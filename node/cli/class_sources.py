@@ -28,6 +28,8 @@ from node.zone.class_map import (
 
 FILE_BYTES_MAX = 300_000_000
 CSV_CHARACTERS_MAX = 1_000_000_000
+_OTHER_SEPARATORS = {";": "semicolons", "\t": "tabs", "|": "vertical bars"}
+_OTHER_SEPARATOR = re.compile(f"[{''.join(_OTHER_SEPARATORS)}]")
 _LINE_CHARACTERS_MAX = 10_000
 _RANGES_MAX = 5_000_000
 _STEPS_MAX = 60_000_000
@@ -283,6 +285,11 @@ def _iter_rows(path: Path) -> Iterator[tuple[int, list[str]]]:
                 if characters > CSV_CHARACTERS_MAX:
                     raise ValueError(f"it has more than {CSV_CHARACTERS_MAX // 10**6} MB; {_SMALLER}")
                 cells = [cell.strip() for cell in next(csv.reader([text.partition("#")[0]]))]
+                if cells and (separator := _OTHER_SEPARATOR.search(cells[0])):
+                    used = _OTHER_SEPARATORS[separator[0]]
+                    raise ValueError(
+                        f"line {line}: its values are separated by {used}; save the file with commas"
+                    )
                 if any(cells):
                     yield line, cells
     except csv.Error as error:

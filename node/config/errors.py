@@ -5,13 +5,13 @@
 
 import json
 import re
-import unicodedata
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Literal
 
 from node.config.toml import Index, Path, TextSpan
 from node.health.check import is_secret_header
+from node.util.text import describe_invisible_character
 
 CLOSEST_RATIO = 0.6
 EXCERPT_CHARS_MAX = 160
@@ -156,19 +156,14 @@ def _render_one(diagnostic: Diagnostic, lines: list[str]) -> str:
 def _name_invisible_character(diagnostic: Diagnostic, lines: list[str]) -> Diagnostic:
     """Add to the message the first character that makes a wrong line look right, if there is one.
 
-    Text that is copied from a web page or a word processor often has no-break or zero-width spaces. The message
-    is the only part that the log, the status and editors all show.
+    The message is the only part that the log, the status and editors all show.
     """
     line = lines[diagnostic.line - 1] if 1 <= diagnostic.line <= len(lines) else ""
     if line.replace("\t", "").isprintable():  # masking is slow, and one line may have thousands of errors
         return diagnostic
-    for column, char in enumerate(_masked(line, diagnostic).removesuffix("\r"), 1):
-        if char != "\t" and not char.isprintable():
-            name = unicodedata.name(char, "control character").lower()
-            note = f"; column {column} has the invisible character U+{ord(char):04X} ({name})"
-            # The diagnostics of one error may be put into another.
-            return replace(diagnostic, message=diagnostic.message.removesuffix(note) + note)
-    return diagnostic
+    note = describe_invisible_character(_masked(line, diagnostic).removesuffix("\r"))
+    # The diagnostics of one error may be put into another.
+    return replace(diagnostic, message=diagnostic.message.removesuffix(note) + note)
 
 
 def _masked(line: str, diagnostic: Diagnostic) -> str:

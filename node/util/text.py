@@ -5,6 +5,7 @@ lock, and their cache would be filled by clients.
 """
 
 import re
+import unicodedata
 from collections.abc import Iterable
 
 _UNPRINTABLE = re.compile(
@@ -104,6 +105,18 @@ def is_whole_number(text: str, digits_max: int = 18) -> bool:
 def is_printable(text: str) -> bool:
     """Like ``str.isprintable``, but the same in all versions of Python: they disagree about new characters."""
     return _UNPRINTABLE.search(text) is None
+
+
+def describe_invisible_character(line: str) -> str:
+    """Return a note to append to an error about a line, which names its first invisible character; or an empty text.
+
+    Text that is copied from a web page or a word processor often has no-break or zero-width spaces.
+    """
+    for column, char in enumerate(line, 1):
+        if char != "\t" and not char.isprintable():
+            name = unicodedata.name(char, "control character").lower()
+            return f"; column {column} has the invisible character U+{ord(char):04X} ({name})"
+    return ""
 
 
 def one_line(text: str, characters_max: int | None = None) -> str:

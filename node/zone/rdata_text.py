@@ -2,6 +2,7 @@
 
 import io
 import re
+import string
 import struct
 from collections.abc import Iterator
 from functools import lru_cache, partial
@@ -84,6 +85,24 @@ def parse_ttl(text: str) -> int:
     return dns.ttl.from_text(text)
 
 
+_ESCAPE = re.compile(r"\\([0-7]{3}|.)")
+
+
+def _refuse_octal_escapes(name: str) -> None:
+    r"""Refuse an escape from a listing of Route 53, which writes ``*`` as ``\052``. Raises ``ValueError``.
+
+    Escapes are decimal (RFC 1035 section 5.1), so that would be ``4``. But nobody escapes a digit or a letter.
+    """
+    for code in filter(lambda code: len(code) == 3, _ESCAPE.findall(name)):
+        read = chr(int(code))
+        meant = chr(int(code, 8))
+        if read.isascii() and read.isalnum() and meant in string.punctuation:
+            written = meant if meant in "*/" else f"\\{ord(meant):03d}"
+            raise ValueError(
+                f"\\{code} means {read} here, but {meant} in the octal notation of Route 53; write {written} or {read}"
+            )
+
+
 class RecordReader(dns.tokenizer.Tokenizer):
     """Parses a record in zone file syntax; it remembers what is stored differently."""
 
@@ -105,6 +124,7 @@ class RecordReader(dns.tokenizer.Tokenizer):
     ) -> dns.name.Name:
         """Parse a name. dnspython calls this for the names in all record types."""
         require_short_text(token.value)
+        _refuse_octal_escapes(token.value)
         name = super().as_name(token, origin, relativize, relativize_to)
         if not token.value.isascii():
             self.encoded_names[token.value] = name

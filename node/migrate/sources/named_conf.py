@@ -16,13 +16,15 @@ from node.util.paths import exists, is_file
 from node.util.shell import quote_word
 from node.zone.files import zone_file
 from node.zone.name import from_text
-from node.zone.rrset import SOA
+from node.zone.rrset import AAAA, NS, SOA, A
 from node.zone.serial import is_newer
 
 _OWN_ZONES = re.compile(
     r"localhost|localhost\.localdomain|(0|127|255)\.in-addr\.arpa|(0\.){1,2}127\.in-addr\.arpa|1\.0\.0\.127\.in-addr\.arpa"
     r"|[01]\.(0\.){31}ip6\.arpa"
 )
+_LOCAL_ZONE = "it is one of BIND's local zones"
+_EMPTY_ZONE_CHARACTERS_MAX = 2_000
 _OTHER_TYPES = {
     "hint": "only resolvers need it",
     "forward": "it forwards queries, and the cluster is not a resolver",
@@ -297,6 +299,8 @@ def _read_zone(
         text = server.files.read_zone_file(path)
     except OSError as error:
         return Skipped(name, f"cannot read {path}: {os_reason(error)}")
+    if _is_empty_local_zone(name, text):
+        return Skipped(name, _LOCAL_ZONE, is_error=False)
 
     settings = _settings(server.options + view.block) | own
     notes = [note for key, note in _NOTES.items() if key in settings and not _is_off(settings[key])]
@@ -322,7 +326,7 @@ def _find_reason_to_skip(name: str, zone: Statement, settings: Settings) -> Skip
     if kind in _OTHER_TYPES:
         return Skipped(name, _OTHER_TYPES[kind], is_error=False)
     if _OWN_ZONES.fullmatch(name):
-        return Skipped(name, "it is one of BIND's local zones", is_error=False)
+        return Skipped(name, _LOCAL_ZONE, is_error=False)
     if "template" in settings:
         return Skipped(name, "templates are not supported: transfer it from the running server")
     if kind not in ("primary", "master"):
@@ -333,6 +337,22 @@ def _find_reason_to_skip(name: str, zone: Statement, settings: Settings) -> Skip
     if "file" not in settings or "database" in settings:
         return Skipped(name, "it has no zone file: transfer it from the running server")
     return None
+
+
+def _is_empty_local_zone(name: str, text: str) -> bool:
+    """Return whether a zone only keeps reverse lookups off the Internet, as those of ``zones.rfc1918`` do (RFC 6303).
+
+    The name of its file says nothing, because people add their records to ``db.empty``.
+    """
+    if not name.endswith(".arpa") or len(text) > _EMPTY_ZONE_CHARACTERS_MAX:
+        return False
+    try:
+        apex = from_text(name)
+        rrsets = zone_file.parse(text, apex, 0).rrsets
+    except ValueError:
+        return False
+    is_local = any(rrset.type == SOA and b"\x09localhost\x00" in rrset.rdatas[0] for rrset in rrsets)
+    return is_local and all(rrset.name == apex and rrset.type in (SOA, NS, A, AAAA) for rrset in rrsets)
 
 
 def _has_all_changes(server: _Server, name: str, text: str, include: zone_file.Include, journal: Path) -> bool:

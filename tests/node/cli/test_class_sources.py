@@ -185,3 +185,12 @@ def test_csv_of_geolite2(tmp_path: Path) -> None:
     assert classes(blocks, "region", "a=GB-LND", "b=US-CA") == "a - b"
     with pytest.raises(ValueError, match="keep the original"):
         classes(blocks.rename(tmp_path / "blocks.csv"), "country")
+
+
+@pytest.mark.parametrize("heading", ["", "network,class\n"])
+@pytest.mark.parametrize(("separator", "name"), [(";", "semicolons"), ("\t", "tabs")])
+def test_other_separator_is_named(tmp_path: Path, heading: str, separator: str, name: str) -> None:
+    path = tmp_path / "offices.csv"
+    path.write_text(f"{heading}192.0.2.0/24,office\n".replace(",", separator))
+    with pytest.raises(ValueError, match=f"line 1: its values are separated by {name}"):
+        compile_map(path, "country", ())

@@ -65,6 +65,19 @@ def fixture_bind() -> None:
         path.write_bytes(text.encode("latin-1"))
 
 
+def test_empty_reverse_zones_of_bind_are_left_out(run_commands: RunCommands) -> None:
+    empty = "$TTL 86400\n@ SOA localhost. root.localhost. 1 604800 86400 2419200 86400\n@ NS localhost.\n"
+    Path("db.empty").write_text(empty)
+    Path("db.used").write_text(f"{empty}1.0 PTR router.example.com.\n")
+    Path("named.conf").write_text(
+        'zone "10.in-addr.arpa" { type master; file "db.empty"; };\n'
+        'zone "168.192.in-addr.arpa" { type master; file "db.used"; };\n'
+    )
+    (preview,) = run_commands("import named.conf --dry-run")
+    assert "- skipped: it is one of BIND's local zones: 10.in-addr.arpa\n" in preview.out
+    assert "1 new, 1 skipped" in preview.out
+
+
 @pytest.mark.usefixtures("bind")
 def test_named_conf(run_commands: RunCommands, cluster: FakeCluster) -> None:
     command = "import old/etc/named.conf --root old --accept-loss"

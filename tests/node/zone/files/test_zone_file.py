@@ -400,3 +400,27 @@ def test_comment_is_read_and_written_as_it_is(comment: str) -> None:
     (rrset,) = parse(f"a A 192.0.2.1 ; {comment}", ORIGIN, 60).rrsets
     assert rrset.comments == comment
     assert format_zone_file([rrset], ORIGIN).endswith(f" ; {comment}\n")
+
+
+@pytest.mark.parametrize(
+    ("line", "advice"),
+    [
+        (r"\052 A 192.0.2.1", "write * or 4"),
+        (r"5 CNAME 5.0\05725.example.net.", "write / or 9"),
+        (r"$ORIGIN a\100b", r"write \064 or d"),
+    ],
+)
+def test_octal_escape_of_route_53_is_refused(line, advice):
+    ((_, text),) = problems_of(line)
+    assert advice in text
+
+
+def test_decimal_escapes_are_no_octal_ones():
+    assert records_of(r'\042.a\\052 TXT "\052"') == [r'*.a\\052.example.com. 5 TXT "4"']
+
+
+@pytest.mark.parametrize("line", ["www 300 IN A 192.0.2.1", "@ MX ( 10\nmail )"])
+def test_no_break_space_is_named(line):
+    for position in (position for position, char in enumerate(line) if char == " "):
+        ((_, text),) = problems_of(f"{line[:position]}\N{NO-BREAK SPACE}{line[position + 1 :]}")
+        assert text.endswith("has the invisible character U+00A0 (no-break space)")

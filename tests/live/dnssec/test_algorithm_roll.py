@@ -1,4 +1,4 @@
-"""A zone moves here from BIND and then changes from RSA to P-256: a caching resolver never finds a bogus response."""
+"""A zone moves here from BIND, changes from RSA to P-256, and gets a new key: a caching resolver accepts it all."""
 
 import time
 from collections.abc import Iterator
@@ -35,7 +35,7 @@ CHILD = "sub.example.org"
 PORT = 5303
 RESOLVER = 9
 """Number of the resolver's clock."""
-HOSTS = 40
+HOSTS = 60
 JUMP_S = 2_500
 """Less than the TTL of keys, DS and hosts, so that the resolver combines cached records with new ones."""
 CLUSTER = [f"{Lab.address(number)}@{DNS_PORT}" for number in (1, 2, 3)]
@@ -111,6 +111,21 @@ class World:
     def transfer(self) -> dns.zone.Zone:
         return dns.zone.from_xfr(dns.query.xfr(Lab.address(1), CHILD, port=DNS_PORT, lifetime=20))
 
+    def roll(self, folder: Path, **body: str) -> list[str]:
+        """Replace the key, and check each step more often than caches expire; return the steps."""
+        self.call("POST", f"{CHILD}/dnssec/roll", json=body)
+        steps: list[str] = []
+        while "signed" not in steps:
+            steps.append(self.settle())
+            self.check(steps[-1])
+            if steps.count(steps[-1]) == 1:
+                write_zone(folder / "transferred", self.transfer())
+                verify = (*self.clocks.command_prefix(RESOLVER), "dnssec-verify", "-z", "-q", "-o", CHILD)
+                run(*verify, str(folder / "transferred"))
+            self.jump(JUMP_S)
+        self.check("at the end")
+        return list(dict.fromkeys(steps))
+
 
 @pytest.fixture(name="world")
 def _world(tmp_path: Path) -> Iterator[World]:
@@ -172,25 +187,17 @@ def test_no_response_is_bogus(world: World, tmp_path: Path, key_count: int) -> N
     world.wait_answered()
     assert world.unbound.ask(f"new.{CHILD}", "A") == "secure"
 
-    world.call("POST", f"{CHILD}/dnssec/roll", json={"algorithm": "p256"})
-    steps: list[str] = []
-    while "signed" not in steps:
-        steps.append(world.settle())
-        world.check(steps[-1])
-        if steps.count(steps[-1]) == 1:
-            write_zone(tmp_path / "transferred", world.transfer())
-            verify = (*world.clocks.command_prefix(RESOLVER), "dnssec-verify", "-z", "-q", "-o", CHILD)
-            run(*verify, str(tmp_path / "transferred"))
-        world.jump(JUMP_S)
-    assert list(dict.fromkeys(steps)) == [
-        "spread-signatures",
-        "publish",
-        "replace-ds",
-        "withdraw-key",
-        "signed",
-    ]
-    world.check("at the end")
+    steps = world.roll(tmp_path, algorithm="p256")
+    assert steps == ["spread-signatures", "publish", "replace-ds", "withdraw-key", "signed"]
     zone = world.transfer()
     assert {key.algorithm for _, _, key in zone.iterate_rdatas(DNSKEY)} == {P256}
     rdatasets = [rdataset for _, rdataset in zone.iterate_rdatasets() if rdataset.rdtype == RRSIG]
     assert {signature.algorithm for rdataset in rdatasets for signature in rdataset} == {P256}
+
+    if key_count == 1:  # by now, both cases have one combined key
+        (old_key,) = world.call("GET", f"{CHILD}/dnssec")["keys"]
+        assert world.roll(tmp_path) == ["publish", "replace-ds", "retire", "signed"]
+        (new_key,) = world.call("GET", f"{CHILD}/dnssec")["keys"]
+        assert new_key["tag"] != old_key["tag"]
+        (ds,) = world.nodes.answer(1, CHILD, "DS")
+        assert ds.startswith(f"{new_key['tag']} ")

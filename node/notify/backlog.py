@@ -42,6 +42,6 @@ class BacklogWatch:
             self._delivered = progress.delivered
             self._accepted_at = now
             self._busy_since = min(self._busy_since, now)
-        age_s = (progress.at_ms - step.events[0].at_ms) / 1000
+        age_s = (progress.at_ms - step.oldest_ms) / 1000
         has_been_busy = self._accepted_at - self._busy_since >= LATE_S
         self.is_late = age_s > LATE_S and (self.is_late or has_been_busy)

@@ -53,13 +53,13 @@ class MutedEvents:
         if self._next < first:
             older = sorted(number for number in state.older_events if number >= self._next)
         for number in (*older, *range(max(self._next, first), state.events_next)):
-            event = _find_event(state, number)
+            event = find_event(state, number)
             if event and event_name(event) in _MAY_BE_MUTED and (reason := self._follow(state, number, event)):
                 self._reasons[number] = reason
         self._next = state.events_next
 
         if len(self._reasons) > 2 * (len(state.events) + len(state.older_events)):
-            self._reasons = {number: why for number, why in self._reasons.items() if _find_event(state, number)}
+            self._reasons = {number: why for number, why in self._reasons.items() if find_event(state, number)}
 
     def _follow(self, state: State, number: int, event: Event) -> MuteReason | None:
         """Note the beginning or end of a problem; return why the event is muted."""
@@ -126,13 +126,14 @@ class MutedEvents:
 
     def _is_down(self, state: State, number: int, service: str) -> bool:
         """Return whether a service is down when its fail-open starts. If both begin together, fail-open comes first."""
-        following = _find_event(state, number + 1)
+        following = find_event(state, number + 1)
         goes_down = following is not None and (following.kind, following.subject) == ("service.down", service)
         return goes_down or ("service.up", service) in self._open
 
 
-def _find_event(state: State, number: int) -> Event | None:
-    return state.events.get(number, state.older_events.get(number))
+def find_event(state: State, number: int) -> Event | None:
+    """Return the event with this number, or None if the State has dropped it."""
+    return state.events.get(number) or state.older_events.get(number)
 
 
 def first_number(state: State) -> int:

@@ -1,5 +1,7 @@
 """Apply reports about notifications: how far each receiver is, and which problems were reported."""
 
+from bisect import bisect_left
+
 import msgspec
 
 from node.state.draft import Draft
@@ -65,7 +67,7 @@ def report_notification(draft: Draft, command: ReportNotification) -> Result:
 def _record_failure(
     draft: Draft, command: ReportNotification, receiver: ReceiverProgress
 ) -> ReceiverProgress | None:
-    if command.next != receiver.next and not _is_ahead(draft, command, receiver):
+    if command.next != receiver.next and not _advances(draft, command, receiver):
         return None
     detail = command.detail[:DETAIL_CHARACTERS_MAX]
     if not receiver.failures:
@@ -73,8 +75,7 @@ def _record_failure(
             "notification.failed", command.receiver, receiver=command.receiver, node=command.node, detail=detail
         )
     return msgspec.structs.replace(
-        receiver,
-        next=max(receiver.next, command.next),
+        _with_finished(draft, command, receiver),
         index=draft.index,
         failures=receiver.failures + 1,
         node=command.node,
@@ -85,9 +86,10 @@ def _record_failure(
 def _finish_events(
     draft: Draft, command: ReportNotification, receiver: ReceiverProgress
 ) -> ReceiverProgress | None:
-    if not _is_ahead(draft, command, receiver):
+    after = _with_finished(draft, command, receiver)
+    if after == receiver:
         return None
-    after = msgspec.structs.replace(receiver, next=command.next, index=draft.index)
+    after = msgspec.structs.replace(after, index=draft.index)
     if command.outcome == "skipped":
         return after
     detail = command.detail[:DETAIL_CHARACTERS_MAX]
@@ -100,7 +102,18 @@ def _finish_events(
     return msgspec.structs.replace(after, abandoned=receiver.abandoned + 1)
 
 
-def _is_ahead(draft: Draft, command: ReportNotification, receiver: ReceiverProgress) -> bool:
+def _with_finished(draft: Draft, command: ReportNotification, receiver: ReceiverProgress) -> ReceiverProgress:
+    """Return the progress with the events that a report has finished."""
+    next_ = command.next if _advances(draft, command, receiver) else receiver.next
+    ahead = list(receiver.ahead[bisect_left(receiver.ahead, next_) :])
+    for number in command.ahead:
+        position = bisect_left(ahead, number)
+        if next_ <= number < draft.state.events_next and number not in ahead[position : position + 1]:
+            ahead.insert(position, number)
+    return msgspec.structs.replace(receiver, next=next_, ahead=tuple(ahead))
+
+
+def _advances(draft: Draft, command: ReportNotification, receiver: ReceiverProgress) -> bool:
     return receiver.next < command.next <= draft.state.events_next
 
 

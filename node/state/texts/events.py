@@ -492,7 +492,8 @@ def _role_changed(values: Values) -> str:
 
 def _missed(values: Values) -> str:
     verb = "was" if values["dropped"] == "1" else "were"
-    return f"{_count(values, 'dropped', 'event')} {verb} dropped before they could be sent"
+    prefix = "up to " if values.get("is_upper_bound") else ""
+    return f"{prefix}{_count(values, 'dropped', 'event')} {verb} dropped before they could be sent"
 
 
 def _plain_object(noun: str, template: Template) -> dict[str, Template]:

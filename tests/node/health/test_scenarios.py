@@ -17,7 +17,6 @@ from node.health.flap_damping import FlapLimit, read_failback
 from node.health.service import Endpoint, Service
 from node.health.verdict import read_rule
 from node.notify.muting import MutedEvents
-from node.notify.schedule import matching_events
 from node.notify.settings import Receiver, Webhook
 from node.state.endpoints import current_selection
 from node.state.explanation_types import EndpointExplanation
@@ -48,6 +47,7 @@ from node.util.field_types import typed_duration
 from node.zone.name import Name, from_text, to_text
 from node.zone.rrset import AAAA, A, type_from_text
 from tests.support.documents import ROOT, blocks
+from tests.support.notify.wanted import matching_events
 from tests.support.state.hosts import pool, record, unvalidated
 from tests.support.state.strategies import WWW, ZONE, TimedState, endpoint_keys
 

@@ -8,7 +8,6 @@ from immutables import Map
 from node.health.fail_open import FailOpen
 from node.health.flap_damping import FlapLimit
 from node.notify.muting import MutedEvents
-from node.notify.schedule import matching_events
 from node.notify.settings import Receiver, Subscription
 from node.state.apply.push_targets import TARGET
 from node.state.model.command import DeleteService, PutService
@@ -24,6 +23,7 @@ from node.state.model.command_types import (
 from node.state.notification import event_name
 from node.state.state import Event, State
 from tests.node.notify.world import HOOK, MAIL
+from tests.support.notify.wanted import matching_events
 from tests.support.push.memory_target import WWW, Log, service
 
 A = "192.0.2.1"

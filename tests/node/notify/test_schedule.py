@@ -10,6 +10,7 @@ from node.notify.muting import MutedEvents
 from node.notify.schedule import NotificationStep, ReceiverSchedule, assignment_order, back_off_s, next_step
 from node.notify.settings import NotifierSettings, Receiver
 from node.state.state import Event, ReceiverProgress, State
+from node.state.texts.events import event_text
 from tests.node.notify.world import HOOK, MAIL
 from tests.support.push.memory_target import NODES, Log
 
@@ -124,3 +125,22 @@ def test_receiver_that_is_behind_gets_each_event_or_learns_of_its_loss(
         warnings = [number for number, letter in enumerate(older + "wiww") if letter == "w"]
         assert [event.index for event in sent if event.kind != "events.missed"] == warnings, older
         assert sum(int(event.data.get("dropped", 0)) for event in sent) == older.count("x"), older
+
+
+@pytest.mark.parametrize(
+    ("has_read", "text"), [(True, "2 events were dropped"), (False, "up to 5 events were dropped")]
+)
+def test_loss_counts_only_the_events_for_the_receiver(has_read: bool, text: str) -> None:
+    schedule = ReceiverSchedule(HOOK)
+    progress = ReceiverProgress(0, 0)
+    if has_read:
+        find_step(schedule, with_events("", "iwiwi"), progress)
+    (missed,) = find_step(schedule, with_events("xxxxx", "iw"), progress).events
+    assert event_text(missed).startswith(text)
+
+
+def test_loss_is_counted_while_a_receiver_fails_for_long() -> None:
+    schedule = ReceiverSchedule(HOOK)
+    for count in range(50):
+        step = find_step(schedule, with_events("xx" * count, "wi"), ReceiverProgress(0, 0))
+    assert step.events[0].data["dropped"] == "49"

@@ -187,7 +187,7 @@ COMMANDS: tuple[Command, ...] = (
         cleared=(EndpointKey(WWW, "192.0.2.2"),),
         is_joint_failover=True,
     ),
-    ReportNotification("ops", "ns1", "failed", 7, "HTTP 503"),
+    ReportNotification("ops", "ns1", "failed", 7, "HTTP 503", ahead=(9,)),
     TOKEN.put(ApiToken("ci", b"\x01" * 32, ("records:write zone=example.org", "acme"), 5), 9, force=True),
     TOKEN.delete("ci", 10),
     EndHolds((EndpointKey(WWW, "192.0.2.1"),)),

@@ -28,7 +28,7 @@ import secrets
 import time
 from dataclasses import replace
 from functools import lru_cache
-from urllib.parse import SplitResult, urlsplit
+from urllib.parse import SplitResult, quote, unquote, urlsplit
 
 from node.api.auth.authorization import missing_scope
 from node.api.auth.token_sessions import find_token_session, hash_secret
@@ -280,7 +280,7 @@ def find_identity(context: ApiContext, secret: str) -> Identity | None:
 
     All hashes are compared, each in constant time, so the time does not depend on the token.
     """
-    user_name = token_name(secret).partition("/")[0]
+    user_name = unquote(token_name(secret).partition("/")[0])
     session = find_token_session(context, secret)
     if session is None:
         return _find_by_hash(context, hash_secret(secret), user_name)
@@ -330,7 +330,8 @@ def session_name(secret: str) -> str:
 
 def new_user_token(user: str, name: str, scopes: tuple[str, ...], expires_ms: int) -> tuple[str, ApiToken]:
     """Return the secret of a new session or token of a user, and what the log stores of it."""
-    secret = f"qdns_{user}/{name}_{secrets.token_hex(32)}"
+    # The secret must fit into a cookie, a header and the quotes of a shell.
+    secret = f"qdns_{quote(user, safe='@+')}/{name}_{secrets.token_hex(32)}"
     return secret, ApiToken(name, hashlib.sha256(secret.encode()).digest(), scopes, expires_ms)
 
 

@@ -17,6 +17,7 @@ from node.api.http.problem_details import Problem, outcome_problem
 from node.api.table_sealing import cannot_encrypt
 from node.state.model.command_types import TryTotpCode, purpose
 from node.state.state import Accepted, UserState
+from node.util.shell import quote_word
 from node.zone.dnssec.keys import CannotDecrypt
 from raft.proposal import Committed
 
@@ -77,7 +78,9 @@ async def use_code(context: ApiContext, request: Request, user: UserState, code:
     try:
         secret = context.cluster.keyring.decrypt(purpose("totp", user.name), user.totp.sealed).decode()
     except CannotDecrypt as error:
-        hint = f"use another node, or ask an administrator for: qdns user set {user.name} --reset-totp"
+        hint = (
+            f"use another node, or ask an administrator for: qdns user set {quote_word(user.name)} --reset-totp"
+        )
         raise Problem("conflict", f"this node cannot check your code: {error}", hint) from None
     step = find_step(secret, code, context.cluster.now_ms())
     if step is not None and step <= user.totp.used_step:

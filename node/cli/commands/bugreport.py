@@ -23,7 +23,7 @@ from node.cli.times import now_s, utc_now
 EVENTS_MAX = 1_000
 PART_BYTES_MAX = 16 * 1024 * 1024
 _SECRETS = (
-    re.compile(r"qdns_[A-Za-z0-9.@+/-]+_[0-9a-f]{16,}"),
+    re.compile(r"qdns_[A-Za-z0-9_%~.@+/-]{1,1000}_[0-9a-f]{16,}"),
     re.compile(r"qdns_[a-z0-9]{26,}"),
     re.compile(r"qdnsjoin_[0-9a-f_]+"),
     re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?-----END [A-Z ]*PRIVATE KEY-----", re.DOTALL),

@@ -12,6 +12,7 @@ from node.cli.output import Column, Json, age_column, field_column, report
 from node.cli.session import Session
 from node.cli.writes import write_options
 from node.state.apply.users import USER
+from node.util.shell import quote_word
 
 COLUMNS: Sequence[Column[UserStatus]] = (
     field_column("NAME", lambda row: row.name),
@@ -53,7 +54,7 @@ def create_user(session: Session, name: str, scopes: tuple[str, ...]) -> None:
     Without a terminal, standard input is the password.
     """
     body: Json = {"scopes": list(scopes), "password_hash": _read_password_hash(name)}
-    hint = f"qdns user set {name}   or choose another name"
+    hint = f"qdns user set {quote_word(name)}   or choose another name"
     reply = create(session, USER, name, body, hint=hint)
     report(session.out, "created", f"user {name}", reply)
 
@@ -77,7 +78,7 @@ def set_user(
 ) -> None:
     """Change a user's scopes or credentials."""
     if not scopes and not has_password and not reset_totp:
-        raise usage("nothing to change", f"qdns user set {name} --password")
+        raise usage("nothing to change", f"qdns user set {quote_word(name)} --password")
     body: Json = {"scopes": list(scopes)} if scopes else {}
     if has_password:
         body["password_hash"] = _read_password_hash(name)

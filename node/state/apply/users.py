@@ -19,7 +19,9 @@ from node.state.model.command_base import applies, length_problem
 from node.state.model.command_types import AddUserToken, ApiToken, PutUser, RevokeUserTokens, TryTotpCode
 from node.state.model.token_scopes import covers
 from node.state.state import Refused, Result, State, TokenState, Totp, User, UserState
+from node.util import format_rules
 from node.util.passwords import HASH
+from node.util.shell import quote_word
 
 USERS_MAX = 1_000
 SESSIONS_MAX = 10
@@ -29,13 +31,20 @@ WRONG_CODES_MAX = 5
 """Number of wrong codes in a row after which a user must wait. Each further one doubles the wait."""
 LOCK_MS_MIN = 30_000
 LOCK_MS_MAX = 3_600_000
-_NAME = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9.@+-]{0,98}[A-Za-z0-9])?")
+_LETTERS = r"A-Za-z\xc0-\xd6\xd8-\xf6\xf8-\u024f\u1e00-\u1eff"
+"""Only Latin ones, like Keycloak's default: with a Cyrillic "a", a name would pass for another in the audit log."""
+_NAME = re.compile(rf"[{_LETTERS}0-9_][{_LETTERS}0-9_.@+'!#^~-]{{0,99}}")
+"""What identity providers allow. A slash or a colon would make the name that of a user's token or of a TSIG key."""
+_NARROW_NAME = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9.@+-]{0,98}[A-Za-z0-9])?")
 
 
 def user_problem(user: User) -> str | None:
     """Return why the user is invalid, or None."""
     if not _NAME.fullmatch(user.name) or user.name in RESERVED:
-        return f"{user.name[:100]!r} is not a valid user name: use up to 100 letters, digits, dots, hyphens, + and @"
+        return (
+            f"{user.name[:100]!r} is not a valid user name: "
+            "use up to 100 Latin letters, digits and underscores, and after the first also . - + @ ' ! # ^ ~"
+        )
     if user.password and not HASH.fullmatch(user.password):
         return "the password hash must be Argon2id with m=19456, t=2, p=1"
     token_problems = filter(None, map(token_problem, user.tokens))
@@ -75,6 +84,8 @@ def put_user(draft: Draft, command: PutUser) -> Result:
     reason = user_problem(after.spec) or length_problem(command)
     if reason is not None:
         return draft.refused("invalid", reason)
+    if not format_rules.accepts_names_of_providers(state.format) and not _NARROW_NAME.fullmatch(name):
+        return draft.refused("invalid", f"the user name {name} needs a finished upgrade", "qdns upgrade finish")
     if after == old:
         return draft.accepted()
 
@@ -101,7 +112,7 @@ def _find_conflict(draft: Draft, command: PutUser, old: UserState | None) -> Res
         return draft.refused("conflict", f"there are {USERS_MAX} users, which is the limit", "qdns user list")
     if old is not None and command.subject not in (None, old.subject):
         text = f"{name} already exists and is not linked to this account at the identity provider"
-        return draft.refused("conflict", text, f"qdns user delete {name}")
+        return draft.refused("conflict", text, f"qdns user delete {quote_word(name)}")
     return None
 
 

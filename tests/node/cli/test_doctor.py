@@ -11,6 +11,7 @@ from unittest.mock import Mock
 import pytest
 import requests
 
+from node.api.auth.authentication import new_user_token
 from node.api_types.status import ClusterStatus
 from node.cli.client import Client
 from node.cli.commands.bugreport import PARTS, redacted
@@ -275,3 +276,9 @@ def test_only_the_zone_check_says_that_mail_follows_the_website(
     assert finding not in status.out
     assert "zone example.org" in doctor.out
     assert finding not in doctor.out
+
+
+@pytest.mark.parametrize("user", ["ann", "ann_lee", "o'neil#~@example.org", "jürgen"])
+def test_token_of_any_user_is_redacted(user: str) -> None:
+    secret, _ = new_user_token(user, "ci", ("read",), 0)
+    assert secret[-64:] not in redacted(f"the token {secret} is wrong")

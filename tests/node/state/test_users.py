@@ -282,6 +282,11 @@ def test_users_can_change_if_there_was_no_administrator(state: State) -> None:
     run(state, PutUser("alice", ("read",), keeps_administrator=True))
 
 
+def test_underscore_in_a_name_needs_format_6(state: State) -> None:
+    assert refusal(replace(state, format=5), PutUser("ann_lee", ("read",))) == "invalid"
+    assert "ann_lee" in run(replace(state, format=6), PutUser("ann_lee", ("read",))).users
+
+
 def test_user_cannot_have_the_name_of_a_node() -> None:
     state = State(members=(Member("ns1"), Member("ns2")))
     assert refusal(state, PutUser("ns1", ("read",))) == "conflict"

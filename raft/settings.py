@@ -78,6 +78,8 @@ class RaftSettings:
     lookup: Lookup = field(default=system_lookup, repr=False)
     count_data: Callable[[], tuple[int, int]] = field(default=lambda: (0, 0), repr=False)
     """Returns the numbers of zones and RRsets for a ``ClusterSummary``. It runs in the Raft thread."""
+    on_hint: Callable[[bytes], None] = field(default=lambda _content: None, repr=False)
+    """Gets what a voter has passed to ``RaftNode.send_hint``. It runs in the Raft thread."""
 
     @property
     def role(self) -> Literal["voter", "replica"]:

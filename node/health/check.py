@@ -69,6 +69,7 @@ _HTTP = (
     "headers",
     "body",
     "follow_redirects",
+    "keep_connection",
     "credentials",
     "verify",
 )
@@ -373,6 +374,16 @@ class Check(Spec, frozen=True):
             public=True,
         ),
     ] = ""
+    keep_connection: Annotated[
+        bool,
+        Key(
+            "keep an idle connection to the server, to [notice a crash at once](health.md#kept-connections)",
+            label="Keep a connection open",
+            hint="Its end shows at once that the server may have crashed",
+            since=6,
+            public=True,
+        ),
+    ] = True
 
     @property
     def single_checks(self) -> list["Check"]:

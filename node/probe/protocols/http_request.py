@@ -39,7 +39,7 @@ class HttpRequest(NamedTuple):
         return f"HttpRequest({self.check.kind}, {self.host})"  # the rest may be secret
 
 
-def encode_request(request: HttpRequest) -> bytes:
+def encode_request(request: HttpRequest, keeps_alive: bool = False) -> bytes:
     """Return the bytes to send; the headers of the check and its credentials replace the default ones."""
     check = request.check
     custom = (*request.secret_headers, *check.headers)
@@ -52,9 +52,15 @@ def encode_request(request: HttpRequest) -> bytes:
     lines = [f"{method} {quote(check.path, safe=_PRINTABLE)} HTTP/1.1"]
     lines += [f"{name}: {value}" for name, value in fields if name.lower() not in custom_names]
     lines += [f"{name}: {value}" for name, value in custom]
-    if "connection" not in custom_names:
+    if "connection" not in custom_names and not keeps_alive:
         lines.append("Connection: close")
     return "\r\n".join([*lines, "", ""]).encode() + body
+
+
+def may_keep_alive(request: HttpRequest) -> bool:
+    """Return whether the check allows a kept connection, and leaves the header Connection to us."""
+    custom = (*request.secret_headers, *request.check.headers)
+    return request.check.keep_connection and all(name.lower() != "connection" for name, _ in custom)
 
 
 def authority(host: str, port: int, default_port: int) -> str:

@@ -24,7 +24,9 @@ _CHUNK_LINE_BYTES_MAX = 4096
 _BAD_CHUNK = "body has a bad chunk"
 _HEAD_LINES_MAX = 1000
 _REDIRECTS = (301, 302, 303, 307, 308)
-_FIELDS_USED = frozenset((b"location", b"content-length", b"content-encoding", b"transfer-encoding"))
+_FIELDS_USED = frozenset(
+    (b"location", b"connection", b"content-length", b"content-encoding", b"transfer-encoding")
+)
 
 _HEAD_END = re.compile(rb"\n\r?\n")
 _FOLD = re.compile(rb"\r?\n[ \t]+")
@@ -50,6 +52,9 @@ class HttpReader:
         """At most ``BODY_BYTES_MAX`` bytes, decoded and decompressed; empty unless wanted."""
         self.is_cut = False
         """Whether reading ended at a limit, and not at the end of the body."""
+        self.is_framed = False
+        """Whether it is a response of HTTP/1.1 whose end is known without closing the connection."""
+        self._has_no_body = False
         self._wants_body = wants_body
         self._method = method
         self._is_decided = is_decided
@@ -71,10 +76,11 @@ class HttpReader:
             return self._feed_body(data)
         self._buffer += data
         while (end := self._find_head_end()) is not None:
-            status = self._parse_head(bytes(self._buffer[:end]))
+            head = bytes(self._buffer[:end])
+            status = self._parse_head(head)
             del self._buffer[:end]
             if status >= 200 or status == 101:
-                return self._begin_body(status)
+                return self._begin_body(status, is_version_1_1=head.startswith(b"HTTP/1.1"))
             # This was an interim response (RFC 9110 section 15.2).
             self._interim_count += 1
             if self._interim_count == RESPONSES_MAX:
@@ -82,6 +88,23 @@ class HttpReader:
             self._interim_bytes += end
             self._searched_bytes = 0
         return False
+
+    @property
+    def keeps_alive(self) -> bool:
+        """Whether the server offers to leave the connection open after this response."""
+        return self.is_framed and b"close" not in self._message.fields.get(b"connection", b"").lower()
+
+    def skip(self, data: bytes) -> bool:
+        """Drop more of a framed response of which enough has been read; return whether it has ended."""
+        rest = bytes(self._buffer) + data
+        self._buffer.clear()
+        if self._has_no_body:
+            return True
+        if self._chunks is None:
+            self._parse_body(rest)
+            return self._message.is_complete
+        self._chunks.feed(rest)
+        return self._chunks.is_complete
 
     def finish(self) -> None:
         """Process the end of the connection. Raises ``ProbeFailed`` if the response is not complete."""
@@ -121,7 +144,7 @@ class HttpReader:
         self._message = _Message()
         self._parser = httptools.HttpResponseParser(self._message)
         # These are dangerous for a proxy, which must agree with others on where a message ends. A probe reads one
-        # response and closes the connection.
+        # response, and sends no second request.
         self._parser.set_dangerous_leniencies(
             lenient_headers=True,
             lenient_chunked_length=True,
@@ -134,21 +157,25 @@ class HttpReader:
             return bool(self._parser.get_status_code() == 101)
         return True
 
-    def _begin_body(self, status: int) -> bool:
+    def _begin_body(self, status: int, *, is_version_1_1: bool) -> bool:
         self.status = status
         fields = self._message.fields
         if status in _REDIRECTS:
             self.location = fields.get(b"location", b"").decode("latin-1")
-        if self._method == "HEAD" or status in (101, 204, 304) or self._is_decided():
+        self._has_no_body = self._method == "HEAD" or status in (101, 204, 304)
+        self._ends_with_connection = b"transfer-encoding" not in fields and b"content-length" not in fields
+        self.is_framed = (
+            is_version_1_1 and status != 101 and (self._has_no_body or not self._ends_with_connection)
+        )
+        if b"transfer-encoding" in fields:
+            self._chunks = _ChunkDecoder()
+        if self._has_no_body or self._is_decided():
             return True
         # Clients refuse a response whose length is unclear, so this counts even if the body is not wanted.
         if fields.get(b"transfer-encoding", b"chunked").lower() != b"chunked":
             raise ProbeFailed("body has an unknown transfer encoding")
         if not self._wants_body:
             return True
-        self._ends_with_connection = b"transfer-encoding" not in fields and b"content-length" not in fields
-        if b"transfer-encoding" in fields:
-            self._chunks = _ChunkDecoder()
         encoding = fields.get(b"content-encoding", b"").lower()
         if encoding not in (b"", b"identity"):
             self._inflater = _Inflater(encoding)

@@ -133,12 +133,12 @@ def run(arguments: argparse.Namespace) -> int:
         ]
         for endpoint, pause_s in rounds:  # these come first, so that no work of an attack is left over
             time.sleep(pause_s)
-            measure_round(endpoint, pollers, quiet, is_hung=False)
+            measure_round(endpoint, endpoint.stop, pollers, quiet)
         for endpoint, pause_s in rounds:
             time.sleep(_REST_S)
             with _attacking(cluster, attacks, outcomes):
                 time.sleep(pause_s)
-                measure_round(endpoint, pollers, attacked, is_hung=False)
+                measure_round(endpoint, endpoint.stop, pollers, attacked)
     return _show(list(map(max, quiet["ours"])), list(map(max, attacked["ours"])), outcomes)
 
 

@@ -1,6 +1,7 @@
 """The systems that ``scripts.bench.failover`` compares: three nodes of ours, gdnsd and PowerDNS with Lua records.
 
 Each sends an endpoint the same number of probes: one in two seconds, the most that gdnsd allows. One failure is enough.
+Further clusters of ours show the default settings.
 """
 
 import contextlib
@@ -11,9 +12,8 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from pathlib import Path
 
 import requests
@@ -61,6 +61,9 @@ NGINX_SERVER = """
     server {{ listen {http}; return 301 https://$host:{tls_port}$request_uri; }}
     server {{ listen {tls} ssl; location / {{ proxy_pass http://{app}; }} }}
 """
+NGINX_PLAIN_SERVER = """
+    server {{ listen {plain}; location / {{ proxy_pass http://{app}; }} }}
+"""
 
 OURS = """
 [cluster]
@@ -76,11 +79,13 @@ rate_limit = {{ exempt = ["127.0.0.0/8"] }}
 name        = "failover.test"
 nameservers = ["ns1.failover.test"]
 {health}
+"""
+SERVICE = """
 [[services]]
-fqdn        = "www.failover.test"
+fqdn        = "{name}"
 zone        = "failover.test"
 ttl         = 1
-healthcheck = "http://{{}}:{port}/"
+healthcheck = "{scheme}://{{}}:{port}/"
 endpoints   = [{endpoints}]
 """
 QUICK_CHECKS = """[health]
@@ -203,6 +208,8 @@ class System:
     """URL of the API of our first node."""
     tree: Path = ROOT
     """The source tree that our nodes run from."""
+    names: Sequence[str] = (NAME,)
+    """The names with health checks."""
     processes: list[subprocess.Popen[bytes]] = field(default_factory=list)
 
     def start(self) -> None:
@@ -235,10 +242,12 @@ def ours(
     *,
     tables: str = "",
     health: str = QUICK_CHECKS,
+    scheme: str = "http",
+    services: int = 1,
 ) -> System:
     """Return a cluster of our nodes, in which a majority decides. ``tables`` is more text for its configuration.
 
-    ``health`` is its table ``[health]``; an empty text gives the defaults.
+    ``health`` is its table ``[health]``; an empty text gives the defaults. All ``services`` have the same endpoints.
     """
     health = health.format(fall=fall)
     numbers = range(1, size + 1)
@@ -250,14 +259,15 @@ def ours(
     nodes = "".join(NODE.format(number=number, raft=raft, api=api) for number in numbers)
     endpoints = ", ".join(f'"{address}"' for address in addresses)
     config = folder / "cluster.toml"
-    config.write_text(
-        OURS.format(folder=folder, nodes=nodes, dns=dns, port=port, endpoints=endpoints, health=health) + tables
+    names = [NAME, *(f"site{number}.failover.test" for number in range(1, services))]
+    checked = "".join(
+        SERVICE.format(name=name, scheme=scheme, port=port, endpoints=endpoints) for name in names
     )
+    config.write_text(OURS.format(folder=folder, nodes=nodes, dns=dns, health=health) + checked + tables)
     run = [sys.executable, "-m", "node", "run", "-c", str(config), "--node"]
     words = [[*run, f"ns{number}"] for number in numbers]
-    return System(
-        "ours", [(f"127.0.0.{number}", dns) for number in numbers], words, folder, f"http://127.0.0.1:{api}"
-    )
+    servers = [(f"127.0.0.{number}", dns) for number in numbers]
+    return System("ours", servers, words, folder, f"http://127.0.0.1:{api}", names=names)
 
 
 def is_serving(cluster: System) -> bool:
@@ -276,7 +286,7 @@ def gdnsd(folder: Path, addresses: list[str], port: int) -> System:
     endpoints = ", ".join(f"e{number} => {address}" for number, address in enumerate(addresses))
     (folder / "config").write_text(GDNSD.format(folder=folder, dns=dns, port=port, endpoints=endpoints))
     (folder / "zones" / "failover.test").write_text(GDNSD_ZONE)
-    return System("gdnsd", [("127.0.0.1", dns)], [[_path("gdnsd"), "-c", str(folder), "start"]], folder)
+    return System("gdnsd", [("127.0.0.1", dns)], [[find_program("gdnsd"), "-c", str(folder), "start"]], folder)
 
 
 def pdns(folder: Path, addresses: list[str], port: int) -> System:
@@ -287,7 +297,7 @@ def pdns(folder: Path, addresses: list[str], port: int) -> System:
     (folder / "pdns.conf").write_text(PDNS.format(folder=folder, dns=dns))
     (folder / "named.conf").write_text(f'zone "failover.test" {{ type master; file "{folder}/zone"; }};\n')
     (folder / "zone").write_text(PDNS_ZONE.format(port=port, endpoints=endpoints))
-    words = [[_path("pdns_server"), f"--config-dir={folder}"]]
+    words = [[find_program("pdns_server"), f"--config-dir={folder}"]]
     return System("PowerDNS Lua", [("127.0.0.1", dns)], words, folder)
 
 
@@ -297,7 +307,7 @@ def unbound(folder: Path, servers: list[tuple[str, int]]) -> System:
     folder.mkdir(parents=True)
     stubs = "".join(f"    stub-addr: {address}@{port}\n" for address, port in servers)
     (folder / "unbound.conf").write_text(UNBOUND.format(folder=folder, dns=dns) + stubs)
-    words = [[_path("unbound"), "-d", "-c", str(folder / "unbound.conf")]]
+    words = [[find_program("unbound"), "-d", "-c", str(folder / "unbound.conf")]]
     return System("Unbound", [("127.0.0.1", dns)], words, folder)
 
 
@@ -317,7 +327,7 @@ def bind(folder: Path) -> System:
     (folder / "named.conf").write_text(BIND.format(folder=folder, dns=dns))
     (folder / "zone").write_text(BIND_ZONE)
     return System(
-        "BIND", [("127.0.0.1", dns)], [[_path("named"), "-g", "-c", str(folder / "named.conf")]], folder
+        "BIND", [("127.0.0.1", dns)], [[find_program("named"), "-g", "-c", str(folder / "named.conf")]], folder
     )
 
 
@@ -329,10 +339,12 @@ def nginx(
     tls_port: int,
     authority: KeyPair,
     settings: str = "",
+    plain_port: int | None = None,
 ) -> System:
     """Return an nginx that redirects to HTTPS, and there passes requests to ``app_port`` of the same address.
 
     Its certificate is for all names in the zone, and comes from ``authority``. ``settings`` are for its ``http`` block.
+    At ``plain_port``, it passes requests on without a redirect.
     """
     folder.mkdir(parents=True)
     server = issue_server_certificate(authority, "nginx", ["*.failover.test"])
@@ -343,20 +355,15 @@ def nginx(
         )
         for host in addresses
     )
+    if plain_port is not None:
+        servers += "".join(
+            NGINX_PLAIN_SERVER.format(plain=join(host, plain_port), app=join(host, app_port))
+            for host in addresses
+        )
     (folder / "nginx.conf").write_text(NGINX.format(folder=folder, servers=servers, settings=settings))
-    return System("nginx", [], [[_path("nginx"), "-e", "stderr", "-c", str(folder / "nginx.conf")]], folder)
-
-
-SYSTEMS: dict[str, tuple[str, Callable[[Path, list[str], int], System]]] = {
-    "ours": ("", partial(ours, health=COMPARED_CHECKS)),
-    "gdnsd": ("gdnsd", gdnsd),
-    "pdns": ("pdns_server", pdns),
-}
-
-
-def installed() -> list[str]:
-    """Return the systems that can be run here."""
-    return [name for name, (program, _) in SYSTEMS.items() if not program or _path(program)]
+    return System(
+        "nginx", [], [[find_program("nginx"), "-e", "stderr", "-c", str(folder / "nginx.conf")]], folder
+    )
 
 
 def free_port() -> int:
@@ -375,5 +382,6 @@ def wait_until(is_so: Callable[[], bool], what: str, timeout_s: float = 60.0) ->
         time.sleep(0.02)
 
 
-def _path(program: str) -> str:
+def find_program(program: str) -> str:
+    """Return the path of a program; an empty text if it is not installed."""
     return shutil.which(program, path=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin") or ""

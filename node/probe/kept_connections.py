@@ -107,7 +107,8 @@ class KeptConnections:
         turn_ends_s = _end_of_turn_s(probe, probe.started_s)
         await request.wait_for_end(_patience_s(probe))
         server = self._servers.find(probe)
-        if server is None:
+        # Many probes may have asked for the last place together.
+        if server is None or not self._has_room(server, probe.share_zone):
             return
         now_s = self._clock_s()
         idle = request.take_socket()
@@ -168,9 +169,11 @@ class KeptConnections:
     def _may_keep(self, server: WebServer, probe: EndpointProbe, now_s: float) -> bool:
         if now_s < server.probes[probe].until_s or _latency_s(probe) >= _patience_s(probe):
             return False
-        return (server in self._open or self._has_room(probe.share_zone)) and self._is_worth_keeping(probe)
+        return self._has_room(server, probe.share_zone) and self._is_worth_keeping(probe)
 
-    def _has_room(self, zone: Name | None) -> bool:
+    def _has_room(self, server: WebServer, zone: Name | None) -> bool:
+        if server in self._open:
+            return True
         if len(self._open) >= self._connections_max:
             return False
         if zone is None:

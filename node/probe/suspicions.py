@@ -16,7 +16,7 @@ For example, with three nodes and the defaults, nginx crashes. ns2 has the turn,
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import batched
 from typing import NamedTuple
 
@@ -48,6 +48,14 @@ class Suspicion(NamedTuple):
     address: str
     is_of_server: bool
     """Whether it begins a sweep."""
+
+
+class _Substitute(NamedTuple):
+    """An endpoint that is neither down nor overridden."""
+
+    address: str
+    has_ipv4: bool
+    is_up: bool
 
 
 class Suspicions:
@@ -123,23 +131,23 @@ class Suspicions:
 
     def is_worth_watching(self, probe: EndpointProbe) -> bool:
         """Return whether the end of a kept connection could make a difference, once present doubts have passed."""
-        return self._is_dispensable(probe, lambda _fqdn, _address: False)
+        return any(self._iter_substitutes(probe))
 
     def _may_probe_early(self, probe: EndpointProbe) -> bool:
-        return self._is_dispensable(probe, self._is_in_doubt)
+        """Rule 4."""
+        substitutes = self._iter_substitutes(probe)
+        return any(other.is_up and not self._is_in_doubt(probe.fqdn, other.address) for other in substitutes)
 
-    def _is_dispensable(self, probe: EndpointProbe, is_in_doubt: Callable[[Name, str], bool]) -> bool:
-        """Return whether a short absence of the endpoint would cause nothing that lasts or pages (rule 4)."""
+    def _iter_substitutes(self, probe: EndpointProbe) -> Iterator[_Substitute]:
+        """Yield the endpoints that could stand in for this one, without a hold for it afterwards."""
         state = self._state()
         stored = state.services.get(probe.fqdn)
-        if stored is None or probe.is_passive:
-            return False
-        working = _working_endpoints(stored)
-        # IPv6 is no substitute for IPv4.
-        needs_ipv4 = working.get(probe.address, True)
-        others = (key for key, has_ipv4 in working.items() if key != probe.address and has_ipv4 >= needs_ipv4)
-        has_substitute = any(not is_in_doubt(probe.fqdn, key) for key in others)
-        return has_substitute and not _can_start_hold(state, probe.fqdn)
+        if stored is None or probe.is_passive or _can_start_hold(state, probe.fqdn):
+            return
+        needs_ipv4 = not has_only_ipv6(stored, probe.address)  # IPv6 is no substitute for IPv4
+        for other in _find_substitutes(stored):
+            if other.address != probe.address and (other.has_ipv4 or not needs_ipv4):
+                yield other
 
     def _is_in_doubt(self, fqdn: Name, address: str) -> bool:
         probe = self._find(fqdn, address)
@@ -201,14 +209,13 @@ def _suspect(probe: EndpointProbe, now_s: float) -> bool:
 
 
 @cache_on_argument
-def _working_endpoints(stored: ServiceState) -> dict[str, bool]:
-    """Return the endpoints that could take the visitors of another, each with whether it has IPv4."""
+def _find_substitutes(stored: ServiceState) -> list[_Substitute]:
     overrides = effective_overrides(stored)
-    return {
-        key: not has_only_ipv6(stored, key)
+    return [
+        _Substitute(key, has_ipv4=not has_only_ipv6(stored, key), is_up=state.verdict == "up")
         for key, state in counted_states(stored).items()
-        if state.verdict == "up" and key not in overrides
-    }
+        if state.verdict != "down" and key not in overrides
+    ]
 
 
 def _can_start_hold(state: State, fqdn: Name) -> bool:

@@ -36,6 +36,7 @@ CHECK_VALUES: dict[Check, dict[str, Any]] = {
         "headers": (("Accept", "text/plain"),),
         "body": "ping",
         "follow_redirects": False,
+        "keep_connection": False,
         "credentials": "shop",
         "verify": False,
         "warn_expiry_days": 14,

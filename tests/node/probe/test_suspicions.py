@@ -1,0 +1,290 @@
+"""Suspicions make all nodes probe at once, and harm no server. The time is virtual."""
+
+import asyncio
+from dataclasses import replace
+
+import msgspec
+import pytest
+
+from node.health.flap_damping import Failback, FlapLimit
+from node.probe.result import LastRequest, ProbeResult
+from node.probe.suspicions import SUSPICION_S
+from node.state.model.command import CastVotes
+from node.zone.name import from_text
+from tests.support.probe.probers import probe_times, run_probers
+from tests.support.probe.virtual_time import REFUSED, SILENT, UP, World, service, until
+
+NODES = ("ns1", "ns2", "ns3")
+A = "192.0.2.1"
+B = "192.0.2.2"
+C = "192.0.2.3"
+WWW = from_text("www.example.test")
+KEEPABLE = replace(UP, last_request=LastRequest(0, 80))
+BAD_GATEWAY = ProbeResult(False, 3, "HTTP 502", True, connected=True)
+HOUR_MS = 3_600_000
+
+
+def now_s():
+    return asyncio.get_running_loop().time()
+
+
+def verdict(world, address, fqdn=WWW):
+    return dict(world.state.services[fqdn].endpoints)[address].verdict
+
+
+def kinds_of_events(world):
+    return {event.kind for event in world.state.events.values()}
+
+
+def end_connection(world, address, node="ns2", fqdn=WWW):
+    prober = world.probers[node]
+    prober.suspicions.connection_ended(prober._probed.find(fqdn, address))
+
+
+def run(world, script):
+    """Run a script once all endpoints are up, and the log of probes is empty."""
+
+    async def main(_prober):
+        world.answers |= dict.fromkeys((A, B, C), KEEPABLE)
+        await asyncio.sleep(30)
+        world.probed.clear()
+        return await script()
+
+    return run_probers(world, main, *NODES)
+
+
+async def seconds_until_down(world, address, fqdn=WWW):
+    began_s = now_s()
+    await until(lambda: verdict(world, address, fqdn) == "down", 60, every_s=0.001)
+    return now_s() - began_s
+
+
+async def restart(world, *addresses, for_s, fqdn=WWW):
+    for number, address in enumerate(addresses):
+        world.answers[address] = REFUSED
+        end_connection(world, address, NODES[number % len(NODES)], fqdn)
+    await asyncio.sleep(for_s)
+    world.answers |= dict.fromkeys(addresses, KEEPABLE)
+    await asyncio.sleep(10)
+
+
+def down_votes(world):
+    casts = [command for command in world.log if isinstance(command, CastVotes)]
+    return [vote for command in casts for vote in command.votes if not vote.up]
+
+
+@pytest.mark.parametrize(("fall", "least_s", "most_s"), [(1, 0.0, 0.03), (2, 1.0, 1.03), (3, 2.0, 2.03)])
+def test_crash_takes_only_the_rechecks(fall, least_s, most_s):
+    world = World(service("www", A, B, interval_ms=HOUR_MS, fall=fall))
+
+    async def script():
+        world.answers[A] = REFUSED
+        end_connection(world, A)
+        return await seconds_until_down(world, A)
+
+    assert least_s <= run(world, script) <= most_s
+
+
+@pytest.mark.parametrize(("failure", "most_s"), [(BAD_GATEWAY, 1.03), (SILENT, 3.03)])
+def test_first_failed_probe_starts_the_rechecks_of_all_nodes(failure, most_s):
+    world = World(service("www", A, B, interval_ms=10_000))
+
+    async def script():
+        world.answers[A] = failure
+        await seconds_until_down(world, A)
+        return now_s() - probe_times(world, A)[0]
+
+    assert run(world, script) <= most_s
+
+
+def test_lost_message_costs_only_time():
+    world = World(service("www", A, B, interval_ms=HOUR_MS))
+    world.loses_hints = True
+
+    async def script():
+        world.answers[A] = REFUSED
+        end_connection(world, A)
+        return await seconds_until_down(world, A)
+
+    assert 2.0 <= run(world, script) <= 2.1
+
+
+def test_end_of_a_connection_alone_costs_one_probe():
+    world = World(service("www", A, B, interval_ms=HOUR_MS))
+
+    async def script():
+        end_connection(world, A)
+        await asyncio.sleep(10)
+
+    run(world, script)
+    assert len(probe_times(world, A)) == 1
+    assert world.hints == []
+
+
+def test_restart_shorter_than_the_recheck_gets_no_vote():
+    world = World(service("www", A, B, interval_ms=HOUR_MS))
+    run(world, lambda: restart(world, A, for_s=0.95))
+    assert down_votes(world) == []
+
+
+def test_second_suspicion_brings_no_early_recheck():
+    world = World(service("www", A, B, interval_ms=HOUR_MS))
+
+    async def script():
+        world.answers[A] = REFUSED
+        for node in NODES:
+            end_connection(world, A, node)
+            await asyncio.sleep(0.3)
+        world.answers[A] = KEEPABLE
+        await asyncio.sleep(10)
+
+    run(world, script)
+    assert down_votes(world) == []
+
+
+CAREFUL = {
+    "manual failback": [service("www", A, B, failback=Failback("manual"))],
+    "timed failback": [service("www", A, B, failback=Failback("after", 60_000))],
+    "flap limit": [service("www", A, B, flap_limit=FlapLimit(3, 600_000))],
+    "only endpoint": [service("www", A)],
+    "last IPv4 endpoint": [service("www", A, "2001:db8::1")],
+    "pool": [service("www", A, B), service("outer", "www.example.test", C, failback=Failback("manual"))],
+    "pool of a pool": [
+        service("www", A, B),
+        service("region", "www.example.test"),
+        service("outer", "region.example.test", C, failback=Failback("manual")),
+    ],
+}
+
+
+@pytest.mark.parametrize("services", CAREFUL.values(), ids=CAREFUL)
+def test_endpoint_is_not_probed_early_if_its_failure_would_last_or_page(services):
+    world = World(*(msgspec.structs.replace(each, interval_ms=HOUR_MS) for each in services))
+    run(world, lambda: restart(world, A, for_s=1.9))
+    assert probe_times(world, A) == []
+
+
+def test_last_endpoint_that_is_up_is_not_probed_early():
+    world = World(service("www", A, B, interval_ms=HOUR_MS))
+
+    async def script():
+        world.answers[B] = REFUSED
+        end_connection(world, B)
+        await asyncio.sleep(60)
+        await restart(world, A, for_s=1.9)
+
+    run(world, script)
+    assert verdict(world, B) == "down"
+    assert probe_times(world, A) == []
+
+
+@pytest.mark.parametrize("addresses", [(A, B), (A, B, C)])
+@pytest.mark.parametrize("offset_s", [0.0, 0.7, 1.4, 2.1, 2.8, 3.5, 4.2, 4.9])
+def test_restart_of_all_servers_under_two_seconds_is_no_outage(addresses, offset_s):
+    world = World(service("www", *addresses))
+
+    async def script():
+        await asyncio.sleep(offset_s)
+        await restart(world, *addresses, for_s=1.95)
+
+    run(world, script)
+    assert "service.down" not in kinds_of_events(world)
+
+
+def test_crash_of_all_servers_is_no_slower_than_without_suspicions():
+    world = World(service("www", A, B))
+
+    async def script():
+        began_s = now_s()
+        world.answers |= dict.fromkeys((A, B), REFUSED)
+        end_connection(world, A, "ns1")
+        end_connection(world, B, "ns2")
+        await until(lambda: world.state.services[WWW].is_down)
+        return now_s() - began_s
+
+    assert run(world, script) < 4.2
+
+
+def many_sites(count):
+    sites = [service(f"site{number}", A, B, interval_ms=HOUR_MS) for number in range(count)]
+    return World(service("www", A, B, interval_ms=HOUR_MS), *sites)
+
+
+def test_crash_takes_a_server_out_of_all_its_services():
+    world = many_sites(199)
+
+    async def script():
+        began_s = now_s()
+        world.answers[A] = REFUSED
+        end_connection(world, A)
+        await until(lambda: all(A not in stored.published for stored in world.state.services.values()))
+        return now_s() - began_s
+
+    assert run(world, script) < 1.7
+    assert len(world.hints) == 1
+
+
+@pytest.mark.parametrize("for_s", [0.1, 0.9])
+def test_restarted_server_does_not_get_the_probes_of_all_its_services(for_s):
+    world = many_sites(199)
+
+    async def script():
+        back_s = now_s() + for_s
+        await restart(world, A, for_s=for_s)
+        return [at_s for at_s in probe_times(world, A) if at_s >= back_s]
+
+    assert len(run(world, script)) <= 15
+    assert down_votes(world) == []
+
+
+def test_failure_of_one_site_is_no_suspicion_of_the_others():
+    world = many_sites(20)
+
+    async def script():
+        world.answers |= {(node, WWW, A): BAD_GATEWAY for node in NODES}
+        end_connection(world, A)
+        await asyncio.sleep(10)
+
+    run(world, script)
+    assert verdict(world, A) == "down"
+    assert len([fqdn for _, _, fqdn, _ in world.probed if fqdn != WWW]) <= 9
+
+
+def test_node_follows_few_suspicions_of_one_endpoint():
+    world = World(service("www", A, B, interval_ms=HOUR_MS))
+
+    async def script():
+        for _ in range(200):
+            world.probers["ns1"].suspicions.receive(msgspec.msgpack.encode([(WWW, A, True)]))
+            await asyncio.sleep(0.1)
+
+    run(world, script)
+    assert len(probe_times(world, A)) == 20 / SUSPICION_S
+
+
+@pytest.mark.parametrize(
+    "message",
+    [b"", b"\xc1", msgspec.msgpack.encode([(1, 2, 3)]), msgspec.msgpack.encode([(b"\0", "nowhere", True)])],
+)
+def test_message_that_names_no_endpoint_changes_nothing(message):
+    world = World(service("www", A, B, interval_ms=HOUR_MS))
+
+    async def script():
+        world.probers["ns1"].suspicions.receive(message)
+        await asyncio.sleep(1)
+
+    run(world, script)
+    assert world.probed == []
+
+
+def test_votes_on_a_dead_server_share_entries():
+    world = many_sites(199)
+
+    async def script():
+        entries_before = len(world.log)
+        world.answers[A] = REFUSED
+        end_connection(world, A)
+        await asyncio.sleep(10)
+        return len(world.log) - entries_before
+
+    assert run(world, script) <= 3 * 12

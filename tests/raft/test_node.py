@@ -54,6 +54,25 @@ def test_single_node_commits() -> None:
     assert isinstance(node.propose(b"y").result(60), NotCommitted)
 
 
+def test_hint_reaches_only_the_named_voter(tmp_path: Path) -> None:
+    cluster = ThreeNodes(tmp_path)
+    hints: list[tuple[str, bytes]] = []
+    for name, settings in cluster.settings.items():
+        cluster.settings[name] = replace(
+            settings, on_hint=lambda content, name=name: hints.append((name, content))
+        )
+    cluster.start()
+    try:
+        leader = cluster.leader()
+        first, second = cluster.followers()
+        cluster.nodes[leader].send_hint([first], b"one")
+        cluster.nodes[leader].send_hint([second], b"two")
+        wait_until(lambda: len(hints) >= 2, "both hints arrive")
+    finally:
+        cluster.stop()
+    assert sorted(hints) == sorted([(first, b"one"), (second, b"two")])
+
+
 def test_single_node_applies_its_log_after_a_restart(tmp_path: Path) -> None:
     with running_node(single_node_settings(tmp_path), RecordingStateMachine()) as node:
         for number in range(20):

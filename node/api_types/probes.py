@@ -39,6 +39,14 @@ class ServiceTestRow(Struct):
     service: str
     nodes: list[NodeOutcomes]
 
+    def describe_total_failure(self) -> str:
+        """Say why one endpoint has failed a new check if none has passed it; else return an empty text."""
+        probes = [probe for node in self.nodes for probe in node.probes]
+        failed = next((probe for probe in probes if probe.result == "down"), None)
+        if failed is None or any(probe.result == "up" for probe in probes):
+            return ""
+        return f"the new check fails on all endpoints of {self.service} ({failed.label}: {failed.evidence})"
+
 
 class HeartbeatReceipt(Struct):
     """A received heartbeat, its lease, and the endpoint."""

@@ -14,7 +14,8 @@ from node.api.v1.event_filters import read_patterns
 from node.api.v1.event_rows import event_rows
 from node.api.v1.events import entry_row
 from node.dashboard.layout import page, render_page
-from node.dashboard.sentences import ActivityLine, entry_lines, is_routine
+from node.dashboard.record_values import has_record
+from node.dashboard.sentences import ActivityLine, entry_lines, event_summaries, is_routine
 from node.dashboard.undo_offers import offers_undo
 from node.state.changes.older_events import iter_kept_events
 from node.state.notification import OBSERVATIONS, event_matches
@@ -24,7 +25,7 @@ from node.state.zone_view import find_readable_entry
 from node.util.cancellation import until_cancelled
 from node.util.shell import quote_word
 from node.util.text import has_any
-from node.zone.name import format_name, search_spellings
+from node.zone.name import search_spellings
 
 LINES_SHOWN = 50
 EVENTS_SHOWN = 100
@@ -71,7 +72,7 @@ def _activity_page(context: ApiContext, request: Request) -> Response:
     def is_wanted(cause: Event) -> bool:
         # An undo or a configuration file can be about any topic.
         is_general = cause.kind in ("change.undone", "configuration.applied") and topic != "health"
-        has_words = _mentions(cause, spellings) or _names_record(state, cause.index, spellings)
+        has_words = _mentions(cause, spellings) or _has_changed(state, cause.index, spellings)
         return has_words and (is_general or topic in ("", _topic_of(cause)))
 
     lines: list[ActivityLine] = []
@@ -118,9 +119,12 @@ def _mentions(event: Event, spellings: frozenset[str]) -> bool:
     return has_any(f"{event.subject} {event.actor} {event.reason}".lower(), spellings)
 
 
-def _names_record(state: State, index: int, spellings: frozenset[str]) -> bool:
+def _has_changed(state: State, index: int, spellings: frozenset[str]) -> bool:
+    """Return whether a word is in the records or the endpoints that a log entry has changed."""
     entry = find_readable_entry(state, index)
-    return entry is not None and any(has_any(format_name(name), spellings) for name, _ in entry.rrsets)
+    if entry is None:
+        return False
+    return has_record(entry, spellings) or has_any(" ".join(event_summaries(entry)).lower(), spellings)
 
 
 def _can_undo(state: State, index: int, request: Request) -> bool:

@@ -11,7 +11,7 @@ from node.api.http.problem_details import Problem
 from node.api.v1 import classes
 from node.api.v1.classes import CLASSES
 from node.dashboard.layout import form, page, render_page
-from node.dashboard.object_forms import read_action
+from node.dashboard.object_forms import read_action, report_deleted
 from node.dashboard.paging import read_page
 from node.dashboard.preview import call_api, propose_or_preview, read_fields, read_numbers
 from node.dashboard.results import redirect_after
@@ -56,6 +56,8 @@ def get_class(context: ApiContext, request: Request) -> Reply:
     rows = classes.rrset_rows(state, rrsets, request.failures)
     edited_key = request.form.get("key") or request.query.get("edit")
     edited = next((as_dict(row) for row in rows if row.key == edited_key), {})
+    if edited_key and not edited:
+        report_deleted(request, f"record {edited_key}")
     paging = read_page(request.query, len(rows))
     return render_page(
         "class.html.j2",

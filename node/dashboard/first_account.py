@@ -22,10 +22,19 @@ from node.dashboard.layout import as_sentence, render_problem_page, render_templ
 from node.dashboard.login import is_https, login_cookie, start_session
 from node.state.apply.users import setup_refusal, user_problem
 from node.state.model.command_types import PutUser
-from node.state.state import UserState
+from node.state.state import State, UserState
 from node.util.passwords import CHARACTERS_MIN, hash_password, password_problem
 
-_route = partial(Route, pattern="/setup", scope=None, render_problem=render_problem_page, documented=False)
+
+def _render_setup_problem(problem: Problem, state: State) -> Response:
+    """Show a page that takes another link. A browser loads nothing when only the part after # changes."""
+    if isinstance(problem, BadToken):
+        return _render_form("", problem.members["typed"]["user"], {"code": problem.detail}, problem.status)
+    problem.members["setup"] = True
+    return render_problem_page(problem, state)
+
+
+_route = partial(Route, pattern="/setup", scope=None, render_problem=_render_setup_problem, documented=False)
 
 
 @_route("GET")
@@ -46,6 +55,8 @@ def create_first_account(context: ApiContext, request: Request) -> Reply:
     code, name, password, repeated = (
         fields.get(key, [""])[0].strip() for key in ("code", "user", "password", "repeated")
     )
+    code = code.rpartition("#")[2]  # the field may have the whole link
+    request.login_fields = {"user": name}
     if not hmac.compare_digest(hash_secret(code).hex(), context.file.setup_sha256):
         raise BadToken("unauthorized", "This setup link is wrong. Open the whole link that qdns init printed.")
     expires_s = code.rpartition("_")[2]
@@ -59,7 +70,7 @@ def create_first_account(context: ApiContext, request: Request) -> Reply:
     }
     errors = {field: as_sentence(reason, {name}) for field, reason in reasons.items() if reason}
     if errors:
-        return _render_form(code, name, errors)
+        return _render_form(code, name, errors, 422)
     return Compute(partial(_propose_account, context, request, user, password), kind="passwords")
 
 
@@ -91,10 +102,10 @@ def _propose_account(context: ApiContext, request: Request, user: UserState, pas
     return start_session(context, request, user, enter, account)
 
 
-def _render_form(code: str, name: str, errors: dict[str, str]) -> Response:
+def _render_form(code: str, name: str, errors: dict[str, str], status: int = 200) -> Response:
     return render_template(
         "first_account.html.j2",
-        status_code=422 if errors else 200,
+        status_code=status,
         code=code,
         user_name=name,
         object_names={name},

@@ -19,6 +19,7 @@ from node.api_types.services import ServiceSummary
 from node.api_types.status import ClusterStatus
 from node.dashboard.badges import frozen_badge, has_no_check, health_badge, health_of_service, rank_service
 from node.dashboard.layout import as_sentence, find_names, page, render_page, url_part
+from node.dashboard.page_wording import word_for_page
 from node.dashboard.sentences import activity_lines
 from node.dashboard.traffic import read_range, summarize
 from node.health.terms import PING_ADVICE
@@ -67,7 +68,7 @@ _PAGES_OF_COMMANDS = {
     "push": _NextPage("Open push targets", "/settings/push", ("push list", "push show")),
     "notify": _NextPage("Open notifications", "/settings/notifications", ("notify list",)),
     "class": _NextPage("Open client classes", "/settings/classes", ("class list",)),
-    "token": _NextPage("Open tokens", "/settings/tokens", ("token list",)),
+    "token": _NextPage("Open tokens", "/settings/tokens", ("token list", "token create")),
     "user": _NextPage("Open users", "/settings/users", ("user list",)),
 }
 """The page that replaces a problem's suggested command, by the second word of that command."""
@@ -204,7 +205,7 @@ def _iter_banners(state: State, status: ClusterStatus, names: set[str]) -> Itera
             failing.add(problem.subject)
         service = services.get(problem.subject)
         title = ""
-        text = as_sentence(problem.text, names)
+        text = as_sentence(word_for_page(problem.text), names)
         cause = ""
         if service is not None and problem.code in ("endpoint_down", "service_down", "fail_open"):
             title, text, cause = _describe_failure(problem, service)
@@ -212,7 +213,7 @@ def _iter_banners(state: State, status: ClusterStatus, names: set[str]) -> Itera
         if has_ping_advice:
             text = text.replace(f": {PING_ADVICE}", "")
         has_ping_advice |= PING_ADVICE in text
-        target = _next_page(problem, is_service=problem.subject in fqdns, is_zone=problem.subject in zones)
+        target = _next_page(problem, _find_service(problem, fqdns), is_zone=problem.subject in zones)
         command = "" if " ".join(problem.next[1:]).startswith(target.commands) else format_command(problem.next)
         yield ProblemBanner(
             _TONES[problem.severity], title, text, cause, problem.since_at, command, target.button, target.path
@@ -225,12 +226,12 @@ def _describe_failure(problem: StatusProblem, service: ServiceSummary) -> tuple[
     votes = [vote for endpoint in down for vote in endpoint.votes if not vote.up]
     # A host name without an address has no votes. During a wait, the problem is about the new server, not the dead one.
     if not votes or service.health.is_still_down:
-        return "", as_sentence(problem.text), ""
+        return "", as_sentence(word_for_page(problem.text)), ""
     evidence = Counter(vote.evidence for vote in votes).most_common(1)[0][0] or "Failed checks"
     nodes = sorted({vote.node for vote in votes})
     cause = f"{evidence} from {', '.join(nodes)}"
     if problem.code != "endpoint_down":
-        return "", as_sentence(problem.text), cause
+        return "", as_sentence(word_for_page(problem.text)), cause
     title = (
         f"{service.labels[down[0].address]} is down." if len(down) == 1 else f"{len(down)} endpoints are down."
     )
@@ -241,7 +242,13 @@ def _describe_failure(problem: StatusProblem, service: ServiceSummary) -> tuple[
     return title, f"{text}.", cause
 
 
-def _next_page(problem: StatusProblem, *, is_service: bool, is_zone: bool) -> _NextPage:
+def _find_service(problem: StatusProblem, fqdns: set[str]) -> str:
+    """Return the one service that a problem is about, or an empty text. A note names it only in its command."""
+    names = (problem.subject, *(word.rpartition("/")[0] or word for word in problem.next[2:]))
+    return next((name for name in names if name in fqdns), "")
+
+
+def _next_page(problem: StatusProblem, service: str, *, is_zone: bool) -> _NextPage:
     topic = problem.next[1] if len(problem.next) > 1 else ""
     if topic in _PAGES_OF_COMMANDS:
         return _PAGES_OF_COMMANDS[topic]
@@ -250,12 +257,12 @@ def _next_page(problem: StatusProblem, *, is_service: bool, is_zone: bool) -> _N
     subject = url_part(problem.subject)
     if is_zone and topic == "dnssec":
         return _NextPage("Open DNSSEC", f"/zones/{subject}/dnssec", ("dnssec status", "dnssec ds"))
-    if is_zone and (topic == "zone" or not is_service):
+    if is_zone and (topic == "zone" or not service):
         return _NextPage("Open zone", f"/zones/{subject}", ("record list",))
-    if is_service:
-        return _NextPage("Open service", f"/services/{subject}", ("service show",))
+    if service:
+        return _NextPage("Open service", f"/services/{url_part(service)}", ("service ", "endpoint "))
     if topic == "explain":
         return _NextPage("Explain answer", f"/query?name={subject}", ("explain",))
     if topic in ("service", "endpoint"):
         return _NextPage("Open services", "/services", ("service list",))
-    return _NextPage("Open nodes", "/nodes", ("node list", "node show"))
+    return _NextPage("Open nodes", "/nodes", ("node list", "node show", "status"))

@@ -31,6 +31,7 @@ OWN_PAGE = re.compile(r"/(?![/\\])[\x21-\x7e]{0,2000}")
 """Matches a path on this site. Two leading slashes are refused, because they would name another site."""
 _LINKED_PAGE = re.compile(r"/nodes|/activity\?at=[0-9]{1,20}|/services/[\w.%-]{1,1000}", re.ASCII)
 """The pages of ``node.notify.links``. Any site can open them with the user's session, so they must change nothing."""
+_ENDING_SESSIONS = {"user": "choose Log out everywhere on your account page", "token": "revoke your token"}
 TICKET_MS = 300_000
 _TICKET = b"login ticket"
 
@@ -71,13 +72,24 @@ def get_ca(context: ApiContext, _request: Request) -> Response:
 
 @Route("GET", "/login", None, documented=False)
 def open_login(context: ApiContext, request: Request) -> Response:
-    """Show the form after a change of the password.
+    """Show the form after a change of the password, or after a log-out that did not end its session.
 
     A typed or bookmarked address leads to Home, which shows the form if there is no session.
     """
     if "new-password" in request.query:
         sentence = "Log in with your new password."
         return render_login(Problem("unauthorized", sentence), context.state(), sentence, "ok")
+    if remedy := _ENDING_SESSIONS.get(request.query.get("still-valid", "")):
+        sentence = (
+            "This browser is logged out, but your session is still valid: ending it needs a majority of the nodes. "
+            f"It expires within {SESSION_MS // 3_600_000} hours. "
+            f"To end it sooner, {remedy} once the cluster works again."
+        )
+        problem = Problem("unauthorized", sentence)
+        problem.members["quorum"] = context.cluster.status().has_quorum
+        if context.state().oidc:
+            problem.members["login"] = "/login/oidc"
+        return render_login(problem, context.state(), sentence, "warn")
     return RedirectResponse("/", 303)
 
 
@@ -231,9 +243,9 @@ def asked_page(request: Request, remembered: str = "") -> str:
 
 @Route("POST", "/logout", None, render_problem=render_problem_page, documented=False)
 async def log_out(context: ApiContext, request: Request) -> Response:
-    """End the session and delete the cookie. Without a quorum, only the cookie is deleted."""
+    """End the session and delete the cookie. Without a quorum, only the cookie is deleted, and the page says so."""
     secret = authentication.cookie_secret(request) or ""
-    await end_token_session(context, secret)
+    path = "/" if await end_token_session(context, secret) else "/login?still-valid=token"
     identity = authentication.find_identity(context, secret)
     if identity is not None and identity.user:
         request.identity = identity
@@ -243,7 +255,8 @@ async def log_out(context: ApiContext, request: Request) -> Response:
             )
         except Problem as problem:
             logger.warning("logout.failed", user=identity.user, detail=problem.detail)
-    return leave("/")
+            path = "/login?still-valid=user"
+    return leave(path)
 
 
 def leave(path: str) -> Response:

@@ -1,6 +1,6 @@
 """Shared parts of the settings pages that list named objects and edit one of them in a dialog."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from typing import Any
 
 from node.api.http.http_types import Request
@@ -25,11 +25,26 @@ def read_action(request: Request) -> tuple[str, str]:
     return action, name
 
 
-def find_edited(request: Request, rows: Iterable[Row]) -> Row | None:
-    """Return the row that the parameter ``edit`` names, or whose form was refused."""
+def find_edited(request: Request, rows: Iterable[Row], noun: str, stored: Container[str] = ()) -> Row | None:
+    """Return the row that the parameter ``edit`` names, or whose form was refused.
+
+    Without one, the page says that the object was deleted, unless it is ``stored`` and only its row is missing.
+    """
     is_refused = request.form_problem is not None and request.form.get("action") == "change"
     name = request.form.get("name") if is_refused else request.query.get("edit")
-    return next((row for row in rows if row["name"] == name), None)
+    edited = next((row for row in rows if row["name"] == name), None)
+    if name and edited is None and name not in stored and not request.failures.parts:
+        report_deleted(request, f"{noun} {name}")
+    return edited
+
+
+def report_deleted(request: Request, what: str) -> None:
+    """Let the page say that the object of an editor is gone, and open no form.
+
+    A form with the input would add the object again. The browser keeps its own form, so that nothing typed is lost.
+    """
+    request.form_problem = Problem("not_found", f"the {what[:300]} no longer exists: someone has deleted it")
+    request.form = {"form_id": "deleted"}
 
 
 def fields_by_name(spec: type[Spec], own_type: str, keys_by_type: Mapping[Any, str]) -> dict[str, Field]:

@@ -1,6 +1,6 @@
 """The pages that explain an answer and search, and the entry to Settings."""
 
-from starlette.responses import RedirectResponse, Response
+from starlette.responses import PlainTextResponse, RedirectResponse, Response
 
 from node.api.context import ApiContext
 from node.api.http.http_types import Compute, Request
@@ -12,6 +12,7 @@ from node.api_types.caches import ServerUse
 from node.api_types.records import SearchMatch
 from node.dashboard.drain_everywhere import find_undrain_offer
 from node.dashboard.layout import page, render_page, settings_tabs
+from node.dashboard.results import show_saved
 from node.health.service import endpoint_key
 from node.util.field_types import write_seconds
 from node.util.shell import quote_word
@@ -24,6 +25,12 @@ def get_settings(context: ApiContext, request: Request) -> Response:
     """Go to the first settings page that the client may open."""
     _, _, path = settings_tabs(context, request)[0]
     return RedirectResponse(path, 303)
+
+
+@page("/form-outcome", accepts_zone_scopes=True)
+def get_form_outcome(context: ApiContext, request: Request) -> Response:
+    """Tell the page's script what has become of a form whose response it did not get."""
+    return show_saved(context, request) or PlainTextResponse("The log has no such change.")
 
 
 @page("/query", accepts_zone_scopes=True)

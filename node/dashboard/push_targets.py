@@ -35,7 +35,7 @@ _CONTROLS: dict[Literal["pause", "resume", "refresh"], str] = {
 def list_targets(context: ApiContext, request: Request) -> Response:
     """Show the push targets; with ``new`` or ``edit`` also a form."""
     targets = push.TARGETS.show_all(context, context.state(), request.failures)
-    edited = find_edited(request, targets)
+    edited = find_edited(request, targets, "push target")
     target_type = edited["type"] if edited else request.form.get("type") or request.query.get("new")
     return render_page(
         "push_targets.html.j2",

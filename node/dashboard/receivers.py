@@ -35,7 +35,7 @@ def _render_receivers(context: ApiContext, request: Request, tested: str = "") -
     rows = RECEIVERS.show_all(context, context.state(), request.failures)
     for row in rows:
         row["form"] = find_form_key(row["kind"], row["destination"])
-    edited = find_edited(request, rows)
+    edited = find_edited(request, rows, "receiver", context.state().sealed_receivers)
     present = {}
     form_key = edited["form"] if edited else request.form.get("service") or request.query.get("new")
     service = RECEIVER_FORMS.get(form_key or "")

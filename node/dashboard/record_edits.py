@@ -21,6 +21,8 @@ from node.state.state import State
 from node.util.text import format_seconds
 from node.zone.name import Name, relative_text, to_text
 from node.zone.rrset import (
+    AAAA,
+    A,
     RRset,
     comparable_rdatas,
     lowercase_names,
@@ -63,7 +65,11 @@ def _combine_hashes(records: list[IndexedRecord]) -> int:
 
 def _data_hash(record: IndexedRecord) -> str:
     # Automatic hints change by themselves, which is no edit.
-    return blake2b(lowercase_names(record.rrset.type, record.rdata or b""), digest_size=8).hexdigest()
+    return _hash_data(record.rrset.type, record.rdata or b"")
+
+
+def _hash_data(type_: int, rdata: bytes) -> str:
+    return blake2b(lowercase_names(type_, rdata), digest_size=8).hexdigest()
 
 
 def _version(record: IndexedRecord) -> str:
@@ -83,6 +89,8 @@ class RecordLookup:
         type_ = read_type(type_text)
         rrset = find_own_rrset(state, zone, name, type_)
         self._title = f"{type_to_text(type_)} record for {relative_text(name, zone.name)}"
+        self._type = type_
+        self._identity = identity
         self._present = [] if rrset is None else records_of(rrset)
         unchanged = [record for record in self._present if _version(record) == version]
         self.is_unchanged = bool(unchanged)
@@ -98,6 +106,10 @@ class RecordLookup:
             return same
         total = _combine_hashes(self._present)
         return [record for record in self._present if f"{total ^ _combine_hashes([record]):x}" == others]
+
+    def had_data(self, rdata: bytes) -> bool:
+        """Return whether the record had this data when its editor was opened."""
+        return self._identity.partition("-")[0] == _hash_data(self._type, rdata)
 
     def require_unchanged(self, hint: str) -> IndexedRecord:
         """Return the record. Raises ``Problem`` if it is not as the page showed it."""
@@ -119,7 +131,11 @@ class RecordLookup:
         if records[0].is_disabled:
             details.append("disabled")
         now = f"{' and '.join(texts)} ({', '.join(details)})"
-        return f"Someone else changed the {self._title} in the meantime. It is now {now}."
+        if self.record is not None:
+            return f"Someone else changed the {self._title} in the meantime. It is now {now}."
+        is_deleted = self._identity.partition("-")[2] == f"{_combine_hashes(self._present):x}"
+        what = f"The {'address' if self._type in (A, AAAA) else 'record'} was {'deleted' if is_deleted else 'replaced'}"
+        return f"{what} by someone else in the meantime. The {self._title} now has {now}."
 
 
 class ZoneEdit:

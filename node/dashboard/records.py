@@ -52,6 +52,7 @@ def post_records(context: ApiContext, request: Request) -> Reply:
     return render_plan(
         context,
         request,
+        plan,
         tried,
         part="zones",
         command=_COMMAND,

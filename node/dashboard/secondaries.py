@@ -52,7 +52,7 @@ def show_catalogs(context: ApiContext, request: Request) -> Reply:
         tab="catalogs",
         command="qdns catalog list",
         catalogs=rows,
-        edited=find_edited(request, rows),
+        edited=find_edited(request, rows, "catalog"),
         keys=keys_of(Catalog),
     )
 

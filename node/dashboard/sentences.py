@@ -8,6 +8,7 @@ from operator import attrgetter
 from msgspec.structs import replace
 
 from node.api_types.times import format_time
+from node.dashboard.record_values import describe_values
 from node.state.changes.audit_log import find_entry
 from node.state.endpoints import endpoint_names
 from node.state.state import AuditEntry, Event, State
@@ -49,7 +50,7 @@ class ActivityLine:
     text: str
     reason: str
     detail: str
-    """In parentheses, such as why a check failed; may be empty."""
+    """In parentheses, such as why a check failed, or the data of records; may be empty."""
     tone: str
     """The tone "ok" for a recovery, "warn" or "bad" for a failure, else empty."""
 
@@ -95,7 +96,8 @@ def entry_lines(
         at = format_time(cause.at_ms)
         tone = _tone_of(outage or cause)
         reason = "" if cause.kind == "node.votes_cleared" else cause.reason  # its sentence has the reason
-        yield ActivityLine(cause.index, at, text, reason, _detail_of(state, cause), tone)
+        detail = _detail_of(state, cause) or (describe_values(entry) if entry else "")
+        yield ActivityLine(cause.index, at, text, reason, detail and f"({detail})", tone)
 
 
 def is_routine(state: State, event: Event) -> bool:
@@ -127,12 +129,11 @@ def _find_causes(events: Sequence[Event]) -> list[Event]:
 
 
 def _detail_of(state: State, event: Event) -> str:
-    detail = ""
     if event.kind == "verdict.changed":
-        detail = verdict_evidence(event.data)
-    elif event.kind == "service.changed":
-        detail = event_text(event, endpoint_names([find_service(state, event)]))
-    return f"({detail})" if detail else ""
+        return verdict_evidence(event.data)
+    if event.kind == "service.changed":
+        return event_text(event, endpoint_names([find_service(state, event)]))
+    return ""
 
 
 def _tone_of(event: Event) -> str:

@@ -18,11 +18,11 @@ from node.api.v1.service_tests import plan_trial, run_trial
 from node.api_types.builders.services import full_row
 from node.api_types.probes import ServiceTestRow
 from node.dashboard import check_form
-from node.dashboard.failback_question import ask_before_early_return
 from node.dashboard.layout import form, page, render_page
 from node.dashboard.preview import call_api, read_fields
 from node.dashboard.results import redirect_after
 from node.dashboard.service_pages import propose_override, render_service_page, run_test, service_path
+from node.dashboard.service_questions import ask_before_early_return, ask_before_failing_check
 from node.health.check import CHECK_TYPES, Check
 from node.health.service import ENDPOINTS_MAX, Endpoint, Service, endpoint_key, find_endpoint, probe_fields
 from node.state.preference import describe_missing_sites
@@ -191,6 +191,8 @@ def _read_new_name(state: State, sent: Mapping[str, str]) -> Name:
         fqdn = read_name(text)
     except Problem as problem:
         raise invalid_body([("/fqdn", problem.detail)]) from None
+    if closest_zone(state, fqdn) is None:
+        raise invalid_body([("/fqdn", _describe_missing_zone(state, fqdn))])
     if fqdn in state.services:
         raise invalid_body([("/fqdn", f"{format_name(fqdn)} is already a service")])
     if not sent.get("from") and "replace_records" not in sent and _records_at(state, fqdn):
@@ -198,6 +200,14 @@ def _read_new_name(state: State, sent: Mapping[str, str]) -> Name:
             [("/fqdn", f'{format_name(fqdn)} has records; tick "Replace existing records" to replace them')]
         )
     return fqdn
+
+
+def _describe_missing_zone(state: State, fqdn: Name) -> str:
+    name = format_name(fqdn)
+    if not state.zones:
+        return f"{name} is in none of your zones; add its zone first"
+    example = f"{name.partition('.')[0]}.{format_name(min(state.zones, key=len))}"
+    return f"{name} is in none of your zones; enter the full name, such as {example}, or add its zone first"
 
 
 def _read_endpoint_rows(sent: Mapping[str, str], policy: str) -> list[dict[str, Any]]:
@@ -254,7 +264,8 @@ def _settings_page(context: ApiContext, request: Request, test: ServiceTestRow |
 def post_settings(context: ApiContext, request: Request) -> Reply:
     """Save the settings. The action ``test`` only tests them, and ``delete`` deletes the service."""
     sent = request.form
-    service = services.find_service(context.state(), request.values["fqdn"]).service
+    stored = services.find_service(context.state(), request.values["fqdn"])
+    service = stored.service
     name = format_name(service.fqdn)
     if sent.get("action") == "delete":
         query = {"keep_records": "true"} if "keep_records" in sent else {}
@@ -272,9 +283,11 @@ def post_settings(context: ApiContext, request: Request) -> Reply:
             proposal,
             lambda test: _settings_page(context, _as_typed(request), test),
         )
-    has_new_check = read_data(Check, body["healthcheck"]) != service.check
-    path = _path_with_test(name) if has_new_check else f"{service_path(name)}/settings"
-    return redirect_after(proposal, path, "Settings saved.")
+    if read_data(Check, body["healthcheck"]) == service.check:
+        return redirect_after(proposal, f"{service_path(name)}/settings", "Settings saved.")
+    return ask_before_failing_check(
+        context, request, stored, redirect_after(proposal, _path_with_test(name), "Settings saved.")
+    )
 
 
 # --- the overview and endpoints -------------------------------------------------------------------

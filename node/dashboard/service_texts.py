@@ -88,8 +88,22 @@ def _summarize_state(service: ServiceSummary, endpoint: EndpointRow, *, is_pool:
     return EndpointSummary(badge, tone, "", endpoint.since_at, _PRESENCE_NOTES[endpoint.presence])
 
 
-def describe_policy(service: Service) -> str:
-    """Return which endpoints an answer has."""
+def describe_answer(stored: ServiceState, row: ServiceSummary) -> str:
+    """Return what the current answer consists of. The policy says that only while healthy endpoints answer."""
+    if row.health.dead:
+        return "Includes endpoints that are down"
+    if row.health.fallback:
+        return "Fallback" if set(row.health.fallback) >= set(stored.published) else "Includes a fallback"
+    if stored.awaited:
+        return "Not checked yet"
+    if not stored.published:
+        return "No endpoint is in DNS"
+    if any(endpoint.published and endpoint.override_kind == "up" for endpoint in row.endpoints):
+        return "Includes endpoints that are forced up"
+    return _describe_policy(stored.service)
+
+
+def _describe_policy(service: Service) -> str:
     if service.mode == "active-standby":
         return "Primary and standby"
     if service.prefer != "none":

@@ -21,6 +21,7 @@ from node.api.v1.tokens import (
 from node.api_types.times import DAY_MS
 from node.dashboard.layout import form, page, render_page
 from node.dashboard.login import count_attempt
+from node.dashboard.object_forms import report_deleted
 from node.dashboard.paging import read_page
 from node.dashboard.preview import call_api, propose_or_preview, read_numbers, show_after
 from node.dashboard.roles import read_scopes, role_of, role_picker
@@ -42,8 +43,10 @@ def get_tokens(context: ApiContext, request: Request) -> Response:
     if sent.get("action") == "change" or "edit" in request.query:
         require_scope(request.identity, "cluster:admin")
         name = sent.get("name") or request.query.get("edit", "")
-        return _form_page(context, request, _find_token(context, name))
-    if (sent and "action" not in sent) or "add" in request.query:
+        if token := context.state().tokens.get(name):
+            return _form_page(context, request, token)
+        report_deleted(request, f"token {name}")
+    elif (sent and "action" not in sent) or "add" in request.query:
         if not _may_own(context, request):
             require_scope(request.identity, "cluster:admin")
         return _form_page(context, request, None)
@@ -119,12 +122,10 @@ def post_token(context: ApiContext, request: Request) -> Reply:
     if not name:
         raise invalid_body([("/name", "enter a name")])
     secret = ""
-    no_undo = "You can revoke the token later."
     if action == "revoke":
         title = f"Revoke token {name}"
         command = f"qdns token delete {quote_word(name)}"
         proposal = call_api(delete_token, context, request, {"name": name})
-        no_undo = "A revoked token cannot be restored."
     elif action == "change":
         title = f"Change token {name}"
         command = f"qdns token set {quote_word(name)} --scope SCOPE"
@@ -142,7 +143,8 @@ def post_token(context: ApiContext, request: Request) -> Reply:
         command=command,
         next_path=PATH,
         message=f"Token {name} {'revoked' if action == 'revoke' else 'changed'}.",
-        no_undo=no_undo,
+        no_undo="A revoked token cannot be restored.",
+        way_back="" if action == "revoke" else "You can change or revoke the token later.",
     )
     return show_after(reply, request, lambda done: _tokens_page(context, done, secret)) if secret else reply
 

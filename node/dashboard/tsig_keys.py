@@ -44,7 +44,7 @@ def _render_keys(
         tab="tsig",
         command="qdns tsig list",
         tsig_keys=rows,
-        edited=find_edited(request, rows),
+        edited=find_edited(request, rows, "TSIG key"),
         keys=keys_of(TsigTable),
         created=created,
         tested=tested,

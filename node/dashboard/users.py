@@ -13,6 +13,7 @@ from node.api.v1.tokens import has_no_other_way, require_not_file_token
 from node.api.v1.users import iter_user_statuses
 from node.dashboard.account import read_password
 from node.dashboard.layout import form, page, render_page
+from node.dashboard.object_forms import report_deleted
 from node.dashboard.paging import read_page
 from node.dashboard.preview import propose_or_preview, read_numbers
 from node.dashboard.results import redirect_after
@@ -31,13 +32,15 @@ def get_users(context: ApiContext, request: Request) -> Response:
     state = context.state()
     sent = request.form
     render = partial(render_page, context=context, request=request, part="settings", tab="users")
+    name: str | None
     if sent.get("action") == "put-user":  # it was refused, or came back from its preview
         name = "" if sent.get("index") == "0" else sent.get("user", "")
-    elif "add" in request.query or "edit" in request.query:
-        name = request.query.get("edit", "")
-        if name and name not in state.users:
-            raise Problem("not_found", f"there is no user {name[:100]}", USER.list_command)
     else:
+        name = request.query.get("edit", "" if "add" in request.query else None)
+    if name and name not in state.users:
+        report_deleted(request, f"user {name}")
+        name = None
+    if name is None:
         text = request.query.get("q", "").strip()
         names = sorted(name for name in state.users if text.lower() in name.lower())
         paging = read_page(request.query, len(names))
@@ -120,7 +123,6 @@ def _put_user(context: ApiContext, request: Request, name: str) -> Proposal | Re
         command=f"qdns user {'set' if user else 'create'} {quote_word(name)}",
         message=f"User {name} {'changed' if user else 'added'}.",
         lines=lost_scopes,
-        no_undo="The cluster keeps no previous passwords or sessions."
-        if user
-        else "You can delete the user later.",
+        no_undo="The cluster keeps no previous passwords or sessions.",
+        way_back="" if user else "You can delete the user later.",
     )

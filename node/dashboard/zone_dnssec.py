@@ -122,7 +122,7 @@ def _change_signing(context: ApiContext, request: Request, apex: Name) -> Propos
             button="Sign zone",
             handler=dnssec.put_dnssec,
             body={"nsec3": "nsec3" in request.form},
-            no_undo="You can stop signing later.",
+            no_undo="",
             message="Signing turned on.",
             arguments=f"sign {word}",
         ),
@@ -190,5 +190,6 @@ def _change_signing(context: ApiContext, request: Request, apex: Name) -> Propos
         command=f"qdns dnssec {chosen.arguments}",
         next_path=f"/zones/{url_part(zone)}/dnssec",
         no_undo=chosen.no_undo,
+        way_back="You can stop signing later." if action == "sign" else "",
         errors=chosen.errors,
     )

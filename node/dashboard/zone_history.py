@@ -9,7 +9,7 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Identity, Request
 from node.api.http.names import named_zone
 from node.api.http.query_params import read_count
-from node.api.record_index import record_text, records_of
+from node.api.record_index import natural_key, record_text, records_of
 from node.api_types.field_types import Row
 from node.api_types.times import format_time
 from node.dashboard.layout import page
@@ -73,7 +73,8 @@ def _history_page(context: ApiContext, request: Request) -> Response:
 
 def _entry_row(entry: AuditEntry, apex: Name, identity: Identity, *, can_undo: bool) -> Row:
     part = select_part(entry, apex) or entry
-    differences = find_differences(part, raise_if_cancelled) if len(part.changes) <= CHANGES_BYTES_MAX else ()
+    found = find_differences(part, raise_if_cancelled) if len(part.changes) <= CHANGES_BYTES_MAX else ()
+    differences = sorted(found, key=_order)
     lines = [line for difference in differences for line in _difference_lines(difference, apex, identity)]
     if not lines:
         lines = [("changed", summary) for summary in event_summaries(part)]
@@ -87,6 +88,12 @@ def _entry_row(entry: AuditEntry, apex: Name, identity: Identity, *, can_undo: b
         "can_undo": can_undo,
         "other_zones": len(set(zones_of_entry(entry)) - {to_text(apex)}),
     }
+
+
+def _order(difference: PlanDifference) -> tuple[bytes, ...]:
+    """Sort records as the list of the zone does, after all other changes."""
+    rrset = difference.after or difference.before
+    return natural_key(rrset.name) if isinstance(rrset, RRset) else ()
 
 
 def _difference_lines(difference: PlanDifference, apex: Name, identity: Identity) -> list[tuple[str, str]]:

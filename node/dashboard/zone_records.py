@@ -13,12 +13,13 @@ from starlette.responses import Response
 from node.api.context import ApiContext
 from node.api.http.http_types import Compute, Proposal, Reply, Request
 from node.api.http.names import named_zone, read_type
-from node.api.http.problem_details import Problem, invalid_body
+from node.api.http.problem_details import Problem, harm_problem, invalid_body
 from node.api.record_index import IndexedRecord, record_text
 from node.api.v1.classes import rrset_rows
 from node.api.v1.responses import write_response
 from node.api.v1.rrsets import alias_addresses
 from node.api_types.field_types import Row
+from node.api_types.plans import WriteFinding
 from node.dashboard import record_fields
 from node.dashboard.badges import Badge
 from node.dashboard.layout import form, page
@@ -45,10 +46,10 @@ from node.util.cancellation import raise_if_cancelled
 from node.util.field_types import write_seconds
 from node.util.shell import quote_word
 from node.util.text import pluralize
-from node.zone.check import SpotCheck
+from node.zone.check import SpotCheck, looks_public
 from node.zone.dnssec.signatures import Finding
 from node.zone.lease import LeaseKey
-from node.zone.name import format_name, relative_text
+from node.zone.name import Name, format_name, from_text, iter_ancestors, relative_text
 from node.zone.rrset import AAAA, ALIAS, COMMENT_CHARACTERS_MAX, A, RRset, type_to_text
 from node.zone.zone import Zone
 
@@ -197,7 +198,10 @@ def _editor(state: State, zone: Zone, request: Request) -> Row | None:
         is_refused = False
     else:
         return None
-    record = RecordLookup(state, zone, key).record if key else None
+    lookup = RecordLookup(state, zone, key) if key else None
+    if lookup is not None and is_refused and _revives(lookup, zone, request.form):
+        return None  # as the form of a new record, it would publish that data again; the browser keeps its own form
+    record = None if lookup is None else lookup.record
     if record is None or record.rdata is None:
         return {
             "key": "",
@@ -247,7 +251,10 @@ def _save(state: State, zone: Zone, request: Request) -> Proposal:
     if sent.get("record"):
         lookup = RecordLookup(state, zone, sent["record"])
         outcome = "add yours as a new record" if lookup.record is None else "replace it with yours"
-        old = lookup.require_unchanged(f"Save again to {outcome}, or cancel.")
+        hint = f"Save again to {outcome}, or cancel."
+        old = lookup.require_unchanged(
+            "Cancel to see the current records." if _revives(lookup, zone, sent) else hint
+        )
         edit.remove(old)
     name = read_owner(sent.get("name", ""), zone.name)
     type_, rdata = read_data(sent, zone.name)
@@ -255,6 +262,8 @@ def _save(state: State, zone: Zone, request: Request) -> Proposal:
     comment = sent.get("comment", "")
     if len(comment) > COMMENT_CHARACTERS_MAX:
         raise invalid_body([("/comment", f"a comment can have at most {COMMENT_CHARACTERS_MAX} characters")])
+    if old is None or old.rrset.name != name:
+        _ask_about_foreign_name(request, zone, name)
     others = edit.rrset(name, type_)
     stays = old is not None and (old.rrset.name, old.rrset.type) == (name, type_)
     # The form of a renamed record comes filled with its old TTL, which says nothing about the records that it joins.
@@ -271,6 +280,31 @@ def _save(state: State, zone: Zone, request: Request) -> Proposal:
     )
     next_path = _address(zone, _read_view(request) | {"focus": _row_id(IndexedRecord(new, rdata))})
     return redirect_after(_proposal(edit), next_path, message)
+
+
+def _revives(lookup: RecordLookup, zone: Zone, sent: Mapping[str, str]) -> bool:
+    """Return whether a form has the data that someone else has taken out of DNS since, rather than the user's own."""
+    try:
+        return lookup.record is None and lookup.had_data(read_data(sent, zone.name)[1])
+    except Problem:
+        return False
+
+
+def _ask_about_foreign_name(request: Request, zone: Zone, name: Name) -> None:
+    """Raise the ``Problem`` that asks whether a name such as www.other.com is meant to get the zone's name, too."""
+    typed = request.form.get("name", "")
+    if typed in ("", "@") or from_text(typed) == name or not looks_public(from_text(typed)):
+        return
+    # With web.fra.de in the zone, db.fra.de needs no question.
+    *_, domain, _top = (above for above in iter_ancestors(name) if len(above) > len(zone.name))
+    if zone.node(domain) is not None:
+        return
+    text = (
+        f"{typed} is not in the zone {format_name(zone.name)}, so the record would get the name {format_name(name)}. "
+        "Is that what you meant?"
+    )
+    if not request.has_accepted(text):
+        raise harm_problem([WriteFinding("foreign_name", text, is_harm=True)])
 
 
 def _describe_sharing(others: RRset | None, new: RRset) -> str:

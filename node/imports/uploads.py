@@ -14,6 +14,7 @@ class UploadedFile(msgspec.Struct, frozen=True):
     default_ttl: int
     """Seconds for the records of a zone file that states no TTL."""
     generated_records_max: int
+    is_new_zone: bool = True
 
 
 class ConvertedUpload(msgspec.Struct, frozen=True):

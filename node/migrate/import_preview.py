@@ -32,7 +32,7 @@ RECORD_CHARACTERS_MAX = 100
 _OUTSIDE_GUESSED_ZONE = "records are outside the zone that the file is named for: confirm the zone with --zone"
 _GUESSED = "the name of the zone is taken from the name of its file; --zone sets another"
 _UNREAD = "a file that was not read may have records or make zones private: check what it says"
-_NO_NAMESERVERS = (
+NO_NAMESERVERS = (
     "the source has no name servers, which a new zone needs: "
     "set them with --ns, unless the cluster has default ones"
 )
@@ -279,7 +279,7 @@ def _adapt_apex(rrsets: list[RRset], apex: Name, nameservers: tuple[str, ...]) -
     if nameservers:
         return list(with_nameservers(rrsets, apex, [*map(from_text, nameservers)])), notes
     if NS not in at_apex:
-        notes.append(_NO_NAMESERVERS)
+        notes.append(NO_NAMESERVERS)
     elif any(
         is_provider_server(rdata) for type_ in at_apex.keys() & {NS, SOA} for rdata in at_apex[type_].rdatas
     ):

@@ -3,14 +3,16 @@
 import asyncio
 import shutil
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 
 import httpx
 import pytest
 
+from node.api.http.routes import ROUTES
 from node.api.server import ApiServer
+from node.dashboard.layout import render_problem_page
 from tests.support.api.fake_cluster import FakeCluster
 from tests.support.api.server import serve
 from tests.support.wait import wait_until
@@ -22,23 +24,48 @@ BROWSER_MARKS = [
     pytest.mark.skipif(CHROMIUM is None, reason="chromium-headless-shell is missing"),
 ]
 """The ``pytestmark`` of a module with browser tests."""
+PATH_VALUES = {
+    "zone": "example.org",
+    "fqdn": "www.example.org",
+    "index": "1",
+    "address": "192.0.2.10",
+    "name": "knot",
+    "class": "office",
+}
 
 sync_api = pytest.importorskip("playwright.sync_api", reason="playwright is missing")
 
 
 @contextmanager
-def page_of(server: ApiServer | str, errors: list[str], **options: Any) -> Iterator[Any]:
-    """Open a page in a new browser, for a server or its address; console errors are added to ``errors``."""
-    address = server if isinstance(server, str) else server.addresses[0]
-    options.setdefault("timezone_id", "UTC")  # pages must not depend on the time zone of the machine
+def new_browser() -> Iterator[Any]:
+    """Start Chromium. Tests that run in one thread can share it."""
     with sync_api.sync_playwright() as driver:
         browser = driver.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
-        context = browser.new_context(base_url=f"http://{address}", **options)
+        yield browser
+        browser.close()
+
+
+@contextmanager
+def page_of(server: ApiServer | str, errors: list[str], browser: Any = None, **options: Any) -> Iterator[Any]:
+    """Open a page for a server or its address, by default in a new browser; console errors are added to ``errors``."""
+    address = server if isinstance(server, str) else server.addresses[0]
+    options.setdefault("timezone_id", "UTC")  # pages must not depend on the time zone of the machine
+    with (
+        nullcontext(browser) if browser else new_browser() as running,
+        running.new_context(base_url=f"http://{address}", **options) as context,
+    ):
         page = context.new_page()
         page.on("console", lambda each: errors.append(each.text) if each.type in ("error", "warning") else None)
         page.on("pageerror", lambda error: errors.append(str(error)))
         yield page
-        browser.close()
+
+
+def page_paths() -> list[str]:
+    """Return a path for every page that is registered."""
+    routes = [
+        route for route in ROUTES if route.method == "GET" and route.render_problem is render_problem_page
+    ]
+    return [route.pattern.format(**PATH_VALUES) for route in routes if route.scope is not None]
 
 
 def run_in_thread(cluster: FakeCluster, work: Callable[[ApiServer], None], **fields: Any) -> None:

@@ -145,7 +145,7 @@ class FormUser:
         return "\n".join(self.page.locator("main [role=alert]").filter(visible=True).all_inner_texts())
 
 
-def _list_receivers(node: Node) -> list[ReceiverStatus]:
+def list_receivers(node: Node) -> list[ReceiverStatus]:
     return [
         ReceiverStatus(
             name, type(receiver.channel).__name__.lower(), receiver.address, None, receiver.subscription
@@ -168,7 +168,7 @@ def form_user(case: FormCase, **options: Any) -> Iterator[FormUser]:
         step(api)
     fields = {
         "tables": node.tables,
-        "notifier__status": partial(_list_receivers, node),
+        "notifier__status": partial(list_receivers, node),
         "notifier__test": returning("HTTP 200"),
         "cluster__change_nodes": returning(Committed(1, None)),
     }

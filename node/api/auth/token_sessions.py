@@ -47,14 +47,16 @@ def find_token_session(context: ApiContext, secret: str) -> TokenSession | None:
     return session if session is not None and context.cluster.now_ms() < session.expires_ms else None
 
 
-async def end_token_session(context: ApiContext, secret: str) -> None:
-    """End the session with this secret, if any. Ending a session that is stored in the log needs a quorum."""
+async def end_token_session(context: ApiContext, secret: str) -> bool:
+    """End the session with this secret, if any. Return False if it stays valid: one in the log needs a quorum."""
     sha256 = hash_secret(secret)
     local = context.local_sessions
     if sha256 in local.by_hash:
         local.by_hash = local.by_hash.delete(sha256)
     if sha256 in context.state().whole.token_sessions and not await _commit(context, EndTokenSession(sha256)):
         logger.warning("logout.failed", detail="the session of a token stays valid: there is no quorum")
+        return False
+    return True
 
 
 async def _commit(context: ApiContext, command: AddTokenSession | EndTokenSession) -> bool:

@@ -6,6 +6,7 @@ const SETTLE_MS = 150;
 const TYPING_MS = 120;
 const LOST_MS = 5000;
 const UNSAVED_MS = 15_000;
+const PRESS_MS = 10_000;
 const THEMES = ["", "dark", "light"];
 const MESSAGE_PARAMETERS = ["done", "drained", "focus", "message", "test", "warnings"];
 
@@ -55,12 +56,58 @@ addEventListener("beforeunload", (event) => {
   if (editedForms().length) event.preventDefault();
 });
 
-function showUnsaved(form, submitter, reason) {
-  const note = Object.assign(document.createElement("p"), { className: "error unsaved", role: "alert" });
-  note.textContent = `Not saved. ${reason.replace(/^\s*Not saved\. /, "")}`;
+function showNote(form, submitter, text) {
+  const note = Object.assign(document.createElement("p"), { className: "error unsaved", role: "alert", textContent: text });
   note.dataset.shownAt = Date.now();
   (submitter?.parentElement ?? form).append(note);
   note.scrollIntoView({ block: "nearest" });
+  return note;
+}
+
+const showUnsaved = (form, submitter, reason) => showNote(form, submitter, `Not saved. ${reason.replace(/^\s*Not saved\. /, "")}`);
+
+const readReason = (page) => all("#messages [role=alert] p, .solo [role=alert]", page).map((part) => part.textContent).join(" ");
+
+// Forms whose response was lost; see node/api/form_attempts.py
+
+const ATTEMPT = "Qdns-Form-Attempt";
+let unanswered = null; // the last attempt, while its outcome is unknown
+
+function newAttempt(form, submitter, body) {
+  const isRetry = unanswered?.form === form && unanswered.body === String(body);
+  // crypto.randomUUID needs HTTPS.
+  const random = [...crypto.getRandomValues(new Uint8Array(16))].map((byte) => byte.toString(16).padStart(2, "0")).join("");
+  return { id: isRetry ? unanswered.id : random, isInDoubt: isRetry && !unanswered.isMissing, form, submitter, body: String(body) };
+}
+
+function showUnknown(attempt) {
+  const text = "The outcome is unknown: the node did not confirm the change. This page keeps asking for it.";
+  unanswered = { ...attempt, note: showNote(attempt.form, attempt.submitter, text) };
+  refreshIn(SETTLE_MS);
+}
+
+async function askForOutcome() {
+  const attempt = unanswered;
+  const options = { headers: { [ATTEMPT]: attempt.id }, cache: "no-store", signal: AbortSignal.timeout(10_000) };
+  const response = await fetch("/form-outcome?consistency=leader", options).catch(() => null);
+  if (attempt !== unanswered || loading || !(response?.ok || response?.redirected)) return;
+  const { form, submitter, note } = attempt;
+  if (!response.redirected) {
+    // A large import may still be running, so the next refresh asks again.
+    if (attempt.isMissing) return;
+    attempt.isMissing = true;
+    note.textContent = "Not saved so far. Send it again: it cannot be applied twice.";
+    note.dataset.shownAt = Date.now();
+    return;
+  }
+  unanswered = null;
+  const hasSameInput = note.isConnected && String(new URLSearchParams(new FormData(form, submitter))) === attempt.body;
+  if (hasSameInput && editedForms().every((edited) => edited === form)) {
+    forgetInput([form]);
+    return location.assign(response.url);
+  }
+  const link = Object.assign(document.createElement("a"), { href: response.url, target: "_blank", textContent: "Show the change" });
+  note.replaceChildren("What you sent was saved, without your later input. ", link);
 }
 
 // Loading in place
@@ -162,15 +209,21 @@ function load(url, regions, { keepsUrl } = {}) {
 function send(form, submitter, url, body, regions) {
   if (loading?.isWrite || !mayDiscard(editedForms().filter((other) => other !== form))) return;
   for (const note of all(".unsaved")) note.remove();
-  whileLoading(true, async (options) => {
+  const attempt = newAttempt(form, submitter, body);
+  unanswered = null;
+  whileLoading(true, async ({ headers, signal }) => {
     let response, content;
     try {
-      response = await fetch(url, { ...options, method: "POST", body });
+      response = await fetch(url, { headers: { ...headers, [ATTEMPT]: attempt.id }, signal, method: "POST", body });
       content = await response.blob();
     } catch {
-      showUnsaved(form, submitter, "The node did not answer. Try again, or see in Activity whether it still got the change.");
+      showUnknown(attempt);
       return showLost();
     }
+    // Such an error comes from a proxy, or from a node that lost its quorum during the write.
+    // That a node without a quorum refuses a retry says nothing about the first attempt.
+    const isRefusal = response.headers.has("Qdns-Refused") && !attempt.isInDoubt;
+    if (response.status >= 500 && !response.redirected && !isRefusal) return showUnknown(attempt);
     const fileName = response.headers.get("Content-Disposition")?.match(/filename="(.+)"/)?.[1];
     if (fileName) {
       forgetInput([form]);
@@ -205,14 +258,12 @@ function showResponse(form, submitter, response, page, regions) {
 function keepRefusedForm(form, submitter, response, page) {
   if (response.status === 401) {
     byId("logged-out").hidden = false;
-    showUnsaved(form, submitter, "Your session has ended. ");
     const link = Object.assign(document.createElement("a"), { href: "/", target: "_blank", textContent: "Log in in a new tab" });
-    return document.querySelector(".unsaved").append(link, ", then try again here.");
+    return showUnsaved(form, submitter, "Your session has ended. ").append(link, ", then try again here.");
   }
   const token = page.getElementById("main")?.dataset.formToken;
   if (token) form.elements.form_token.value = token;
-  const reason = all("#messages [role=alert] p, .solo [role=alert]", page).map((part) => part.textContent).join(" ");
-  showUnsaved(form, submitter, reason || `The answer had status ${response.status}. See in Activity whether the node still got the change.`);
+  showUnsaved(form, submitter, readReason(page) || `The response had status ${response.status}.`);
 }
 
 function submitInPlace(form, regions, submitter) {
@@ -252,6 +303,22 @@ let refreshTimer = 0;
 let updatedAt = new Date();
 let failingSince = 0;
 
+// A click is lost if its button is replaced, or moves away, between press and release. So updates wait for the release.
+let released = Promise.resolve();
+let release = () => {};
+
+function holdUpdates() {
+  const releaseEarlier = release;
+  ({ promise: released, resolve: release } = Promise.withResolvers());
+  released.then(releaseEarlier);
+  setTimeout(release, PRESS_MS); // a menu of the browser can swallow the release
+}
+
+addEventListener("pointerdown", holdUpdates);
+addEventListener("keydown", ({ key, repeat }) => key === " " && !repeat && holdUpdates());
+// The click of a finger comes a moment after its release.
+for (const type of ["pointerup", "pointercancel", "keyup"]) addEventListener(type, () => setTimeout(release, SETTLE_MS));
+
 function isInUse(region) {
   const selection = getSelection();
   if (!selection.isCollapsed && region.contains(selection.anchorNode)) return true;
@@ -259,6 +326,7 @@ function isInUse(region) {
   // A form that was closed or hidden must not stop the updates for ever.
   const forms = all("form[data-refused], form[data-edited]").filter((form) => form.checkVisibility());
   if (forms.some((form) => region.contains(form) || form.contains(region))) return true;
+  if (unanswered && !unanswered.isMissing && region.contains(unanswered.note)) return true;
   if (all(".unsaved", region).some((note) => Date.now() - note.dataset.shownAt < UNSAVED_MS)) return true;
   const focused = document.activeElement;
   return region.contains(focused) && (focused.matches("input, select, textarea") || !selectorOf(focused));
@@ -283,17 +351,23 @@ async function refresh() {
   refreshIn(REFRESH_MS);
   // Each request with an ended session counts as a failed login, and would soon block the next one.
   if (document.hidden || !byId("logged-out").hidden) return;
+  if (unanswered?.note.isConnected) askForOutcome();
   const isRenewing = isLivePage() && !loading; // while a form is on its way, the node may hang
   const loadsBefore = loads;
   try {
     const options = { headers: { Accept: "text/html", "X-Refresh": "1" }, signal: AbortSignal.timeout(10_000) };
     const response = await fetch(isRenewing ? location.href : "/static/icon.svg", { ...options, cache: "no-store" });
     if (loads !== loadsBefore) return; // the page has changed in the meantime
-    if ([401, 404].includes(response.status) && !editedForms().length) return location.reload();
+    const isGone = response.redirected || [401, 403, 404].includes(response.status);
+    if (isGone && !editedForms().length) return location.reload();
     byId("logged-out").hidden = response.status !== 401;
     if (response.status >= 500) throw new Error(response.statusText);
     const html = await response.text();
-    if (response.ok && isRenewing && loads === loadsBefore) {
+    const isRefused = isGone || !response.ok;
+    byId("refused").hidden = !isRefused || response.status === 401;
+    if (isRefused) byId("refused").querySelector("[data-reason]").textContent = readReason(parse(html));
+    await released;
+    if (!isRefused && isRenewing && loads === loadsBefore) {
       const page = parse(html);
       keepRowOrder(page);
       for (const region of all("[data-live]")) {
@@ -337,6 +411,7 @@ function followChanges() {
 }
 
 document.addEventListener("visibilitychange", followChanges);
+addEventListener("online", () => refreshIn(0));
 addEventListener("focus", () => (byId("logged-out").hidden = true)); // the user may have logged in elsewhere
 
 // Other nodes
@@ -425,7 +500,7 @@ on("click", "[data-dialog]", (opener, event) => {
 on("click", "[data-close]", (button) => button.closest("dialog").close());
 on("click", "[data-dismiss]", (link, event) => {
   event.preventDefault();
-  link.closest(".toast").remove();
+  link.closest(".toast, .message").remove();
 });
 
 on("click", "[data-copy]", (button) => {

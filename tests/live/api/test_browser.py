@@ -7,9 +7,7 @@ from typing import Any
 import httpx
 import pytest
 
-from node.api.http.routes import ROUTES
 from node.api.server import ApiServer
-from node.dashboard.layout import render_problem_page
 from node.dashboard.results import redirect_with_message
 from node.monitoring.context import Token
 from node.state.apply.tokens import TOKEN
@@ -27,16 +25,8 @@ from tests.support.api.fake_cluster import KEYRING, SEED, ZONE, Api, FakeCluster
 from tests.support.api.forms import SERVICE
 from tests.support.api.server import serve, until
 from tests.support.api.two_nodes import two_nodes
-from tests.support.browser import AXE, BROWSER_MARKS, page_defects, page_of, run_in_thread, tab_to
+from tests.support.browser import AXE, BROWSER_MARKS, page_defects, page_of, page_paths, run_in_thread, tab_to
 
-PATH_VALUES = {
-    "zone": "example.org",
-    "fqdn": "www.example.org",
-    "index": "1",
-    "address": "192.0.2.10",
-    "name": "knot",
-    "class": "office",
-}
 PAGES_WITH_QUERIES = ("/activity?at=1", "/query?name=a.b", "/search?q=example")
 WITHOUT_PERIODIC_REFRESH = "const later = setTimeout; setTimeout = (act, ms) => ms >= 5000 || later(act, ms)"
 pytestmark = BROWSER_MARKS
@@ -164,14 +154,6 @@ def test_untouched_form_of_a_push_target_changes_nothing(cluster: FakeCluster) -
     before = cluster.state.targets["knot"].spec
     run_in_thread(cluster, work)
     assert cluster.state.targets["knot"].spec == before
-
-
-def page_paths() -> list[str]:
-    """Return a path for every page that is registered."""
-    routes = [
-        route for route in ROUTES if route.method == "GET" and route.render_problem is render_problem_page
-    ]
-    return [route.pattern.format(**PATH_VALUES) for route in routes if route.scope is not None]
 
 
 def test_accessibility_of_every_page(cluster: FakeCluster) -> None:

@@ -34,7 +34,7 @@ def test_form_survives_a_restart_and_writes_once(name: str) -> None:
         user.nodes.stop("ns1")
         button = user.control(case.button)
         user.send(button)
-        assert "Not saved" in button.locator("..").inner_text()
+        assert "The outcome is unknown" in button.locator("..").inner_text()
         assert user.read({**case.typed, **case.secrets}) == {**case.typed, **case.secrets}
 
         user.nodes.start("ns1")

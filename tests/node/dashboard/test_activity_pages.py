@@ -249,3 +249,15 @@ def test_votes_and_automatic_serials_are_shown_on_request(api: Api, cluster: Fak
 )
 def test_link_of_a_message_opens_only_harmless_pages(api: Api, page: str, target: str) -> None:
     assert api.get("/open", params={"page": page}).headers["Refresh"] == f"0; url={target}"
+
+
+def test_filter_finds_an_address_in_a_large_change(api: Api) -> None:
+    file = "\n".join(f"host{number} 60 A 10.0.{number // 256}.{number % 256}" for number in range(900))
+    api.put("/v1/zones/example.org/file", content=file).raise_for_status()
+    assert "imported example.org" in api.get("/activity?q=10.0.3.7").text
+    assert "imported example.org" not in api.get("/activity?q=10.0.4.7").text
+
+
+def test_filter_finds_the_address_of_a_new_endpoint(api: Api) -> None:
+    api.put("/v1/services/www.example.org/endpoints/192.0.2.77", json={}).raise_for_status()
+    assert "Nothing matches" not in api.get("/activity?q=192.0.2.77").text

@@ -85,11 +85,16 @@ def test_delete_dialog_says_whether_it_is_final(api: Api, page: str, path: str, 
 def test_totals_come_first_and_count_what_is_not_listed(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     add_shop(api)
     commit(
-        api, SETTINGS, "Import shop.test", "32 changes: 30 added, 2 changed.", action="import", file=hosts(30)
+        api,
+        SETTINGS,
+        "Import shop.test",
+        "31 records: 30 added, 1 changed. 1 other change.",
+        action="import",
+        file=hosts(30),
     )
     monkeypatch.setattr(preview, "ROWS_SHOWN", 5)
     shown = text(send(api, "/records", data="192.0.2.1", type="A", new_data="192.0.2.2").text)
-    assert shown.index("30 changes: 30 changed.") < shown.index("What will change")
+    assert shown.index("30 records: 30 changed.") < shown.index("What will change")
     assert shown.count("added:") == 5
     assert "Only the first 5 are shown." in shown
 

@@ -383,3 +383,18 @@ def test_second_save_replaces_only_the_edited_record(api: Api, theirs: list[str]
     assert refused.status_code == 412
     post(api, record=key_in_form(refused), **mine)
     assert rdatas(api, "pair") == ["192.0.2.2", "192.0.2.4"]
+
+
+@pytest.mark.parametrize(
+    ("name", "status"),
+    [
+        ("www.other.com", 409),
+        ("shop.other.de", 409),
+        ("api.eu", 303),
+        ("a.b.example.org", 303),
+        ("db.fra.de", 303),
+    ],
+)
+def test_only_a_new_name_in_another_domain_gets_a_question(api: Api, name: str, status: int) -> None:
+    put(api, "web.fra.de", "A", "192.0.2.1")
+    assert post(api, name=name, type="A", ipv4="192.0.2.2").status_code == status

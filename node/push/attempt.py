@@ -7,6 +7,8 @@
    ``SLICE_S``. The next one chooses its steps from the newest State.
 4. A step may be interrupted for a newer change, except while it sends a message.
 5. A zone that fails or must wait does not stop the others.
+6. Last, it asks whether the provider has finished the changes that it runs in the background. It waits for that only
+   while no step is due.
 
 For example, a new target has 300 zones, and its provider takes 50 requests a minute. A server fails after 40 zones.
 The step for the next zone is interrupted (rule 4), the failover is sent (1), and the work goes on with zone 41 (3).
@@ -125,7 +127,7 @@ class TargetAttempt:
     @property
     def has_pushed_changes(self) -> bool:
         """Whether the target has taken all changes since its definition, and refuses nothing."""
-        return all(
+        return all(awaited.work != "change" for awaited in self._schedule.running) and all(
             progress.pushed == self.plan and not progress.failed for progress in self._schedule.zones.values()
         )
 
@@ -134,7 +136,9 @@ class TargetAttempt:
         """The newest plan that the target has in all zones, except for the records that it refuses."""
         if not self.has_read_required:
             return self._delivery.applied_index
-        return min((progress.pushed for progress in self._schedule.zones.values()), default=self.plan)
+        plans = [progress.pushed for progress in self._schedule.zones.values()]
+        plans += [max(awaited.delivered, self._delivery.applied_index) for awaited in self._schedule.running]
+        return min(plans, default=self.plan)
 
     @property
     def has_result(self) -> bool:
@@ -155,8 +159,11 @@ class TargetAttempt:
             raise errors[0]
 
     def count_waiting_zones(self) -> int:
-        zones = self._schedule.zones.values()
-        return sum(progress.pushed < self.plan or progress.read < self._required for progress in zones)
+        running = {awaited.change.key.zone for awaited in self._schedule.running}
+        return sum(
+            progress.pushed < self.plan or progress.read < self._required or zone in running
+            for zone, progress in self._schedule.zones.items()
+        )
 
     def can_give_way(self) -> bool:
         """Return whether the attempt may be cancelled now for a newer change (rule 4)."""
@@ -187,6 +194,7 @@ class TargetAttempt:
             await self._wait_for_zones()
         # Test whether the target would accept a failover. This comes last, so that it delays no real one.
         await send_proofs(self._client, (progress.proofs for progress in self._schedule.zones.values()))
+        await self._confirm_changes()
 
     # --- the order of the steps -------------------------------------------------------------------
 
@@ -290,7 +298,7 @@ class TargetAttempt:
         if step not in self._plans:
             self._plans = await self._plan_steps(step.since, next_steps)
         zone_plan = self._plans[step]
-        await self._deliver(zone_plan, check_current)
+        await self._deliver(step, zone_plan, check_current)
 
         # A step may compare only some types of a name.
         planned = {RecordKey(step.zone, *desired.key) for desired in zone_plan.rrsets}
@@ -326,7 +334,7 @@ class TargetAttempt:
     def _list_retried_names(self, step: Step) -> set[Name]:
         return {key.name for key in self._schedule.zones[step.zone].list_refusals()} if step.is_retry else set()
 
-    async def _deliver(self, zone_plan: ZonePlan, check_current: CheckCurrent) -> None:
+    async def _deliver(self, step: Step, zone_plan: ZonePlan, check_current: CheckCurrent) -> None:
         schedule = self._schedule
         progress = schedule.zones[zone_plan.zone]
         options = DeliveryOptions(
@@ -341,6 +349,8 @@ class TargetAttempt:
             progress.sent_plan = self.plan
 
         result = self._result
+        # A full reading may find anything missing, whatever the zone has got before.
+        delivered = progress.pushed if step.since else 0
         try:
             await deliver(
                 self._client,
@@ -352,6 +362,9 @@ class TargetAttempt:
                 result,
             )
         finally:  # the messages before an error or an interruption count, too
+            running = self._client.running
+            schedule.running.add(running, delivered, self.pacer.work)
+            running.clear()
             schedule.replaced_count += len(result.replaced)
             schedule.created_names |= _find_created_names(
                 self._state, self._delivery, zone_plan, result.replaced
@@ -420,6 +433,20 @@ class TargetAttempt:
         with contextlib.suppress(PushError):  # it is only for advice
             if (ttl := await self._client.negative_ttl(zone)) is not None:
                 negative_ttls[zone] = ttl
+
+    async def _confirm_changes(self) -> None:
+        """Rule 6."""
+        running = self._schedule.running
+        zones = self._schedule.zones
+        await running.poll(self.pacer, zones)
+        while running and not (self._choose_changes() or self._choose_background()):
+            # ``min_interval`` also holds for a change that ends this wait.
+            self._schedule.sent_at = max(awaited.sent_at for awaited in running)
+            self.pacer.active_until = running.next_poll_at
+            await asyncio.sleep(running.next_poll_at - now())
+            await running.poll(self.pacer, zones)
+            if any(progress.urgent_tries and progress.failed for progress in zones.values()):
+                return  # only the next attempt can try those records again
 
     async def _wait_for_zones(self) -> None:
         """Wait until the first zone that the provider has asked us to leave alone is free again."""

@@ -43,6 +43,7 @@ class ThreadedClient:
         self.open_ttl = client.open_ttl
         self.ttl_max = client.ttl_max
         self.pacer = client.pacer
+        self.running = client.running
 
     def close(self) -> None:
         self._client.close()

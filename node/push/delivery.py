@@ -131,6 +131,14 @@ def are_same_records(left: RRset | None, right: RRset | None) -> bool:
     return _rdatas(left) == _rdatas(right)
 
 
+class RunningChange(NamedTuple):
+    """A replacement that the server has accepted and shows, but has not finished."""
+
+    key: RecordKey
+    has_ended: Callable[[], Awaitable[bool]]
+    """Asks the server. It raises ``PushError`` only if the change has failed."""
+
+
 class PushClient(Protocol):
     """Reads and changes RRsets on one server. All methods raise ``PushError``."""
 
@@ -143,6 +151,8 @@ class PushClient(Protocol):
     ttl_max: int
     """The highest TTL that the server accepts, in seconds."""
     pacer: Pacer
+    running: list[RunningChange]
+    """``replace`` appends to this list rather than wait, and the caller empties it."""
 
     def close(self) -> None:
         """Close connections, and forget what may change by the next attempt. The client stays usable."""

@@ -12,6 +12,7 @@ from typing import Literal
 from node.push.delivery import POSTPONED, FormerTtls, PushClient, RecordKey
 from node.push.desired_rrsets import latest_change_index, zones_of
 from node.push.errors import PushError
+from node.push.running_changes import RunningChanges
 from node.push.settings import PusherSettings
 from node.push.zone_progress import LASTING_ERROR_TRIES, ZoneProgress
 from node.state.apply.push_targets import FAILURES_MAX, NAMES_MAX, TARGET
@@ -81,6 +82,7 @@ class TargetSchedule:
     client: PushClient | None = None
     """It is kept for what it has learned, such as the rates that are used up."""
     zones: dict[Name, ZoneProgress] = field(default_factory=dict)
+    running: RunningChanges = field(default_factory=RunningChanges)
     behind_since: float | None = None
     """Since when the target lacks a change and no node has delivered; None if it is up to date."""
     delivered: int = -1
@@ -304,7 +306,7 @@ def next_step(
         return "push", now
 
     if schedule.behind_since is None:
-        if schedule.may_have_overwritten(delivery):
+        if schedule.may_have_overwritten(delivery) or schedule.running:
             return "verify", schedule.retry_at
         if earlier_nodes:  # only the first working node verifies a target that is up to date
             return "none", now

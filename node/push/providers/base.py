@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
-from node.push.delivery import PushReplacement, RecordKey, ServerRRsets
+from node.push.delivery import PushReplacement, RecordKey, RunningChange, ServerRRsets
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.providers.http_client import HttpApi
@@ -61,6 +61,7 @@ class Provider(HttpApi):
         super().__init__(url, token)
         self.last_rows: dict[Key, list[ProviderRow]] = {}
         """What the last reading found, and so what the replacements that follow it replace."""
+        self.running: list[RunningChange] = []
 
     async def rows(self, zone: Name, name: Name | None) -> Iterable[ProviderRow]:
         """Return the rows of all types at one name, or of the whole zone. There may be further ones."""

@@ -1,11 +1,11 @@
 """Client for Hetzner."""
 
-import asyncio
 from collections.abc import Collection, Iterable, Mapping
+from functools import partial
 from typing import Any
 from urllib.parse import quote
 
-from node.push.delivery import PushReplacement, RecordKey, ServerRRsets
+from node.push.delivery import PushReplacement, RecordKey, RunningChange, ServerRRsets
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.pacing import Rate
@@ -16,8 +16,6 @@ from node.zone.name import Name
 from node.zone.rdata_text import rdata_texts
 from node.zone.rrset import type_to_text
 
-ACTION_POLLS_MAX = 20
-ACTION_POLL_S = 0.5
 _BUSY_CODES = ("locked", "conflict")
 
 
@@ -71,9 +69,10 @@ class Hetzner(Provider):
         return [_row(rrset, zone_ttl) for rrset in rrsets]
 
     async def put(self, zone: Name, change: PushReplacement) -> None:
+        key = RecordKey(zone, *change.key)
         path = _path(zone, change.key)
         if change.after is None:
-            await self._act("DELETE", path)
+            await self._act(key, "DELETE", path)
             return
         old_records = [record for row in self.last_rows.get(change.key, ()) for record in row.source["records"]]
         kept = {record["value"]: record for record in old_records}  # with their comments
@@ -81,28 +80,40 @@ class Hetzner(Provider):
         if change.before is None:
             name = {"name": node_text(change.name, zone), "type": type_to_text(change.type)}
             body = {**name, "ttl": change.after.ttl, **records}
-            await self._act("POST", f"/zones/{zone_text(zone)}/rrsets", body, zone)
+            await self._act(key, "POST", f"/zones/{zone_text(zone)}/rrsets", body, needs_zone=True)
             return
         if change.before.rdatas != change.after.rdatas:
-            await self._act("POST", f"{path}/actions/set_records", records)
+            await self._act(key, "POST", f"{path}/actions/set_records", records)
         if change.before.ttl != change.after.ttl:
-            await self._act("POST", f"{path}/actions/change_ttl", {"ttl": change.after.ttl})
+            await self._act(key, "POST", f"{path}/actions/change_ttl", {"ttl": change.after.ttl})
 
-    async def _act(self, method: str, path: str, body: Any = None, zone: Name | None = None) -> None:
-        """Start an action and wait for its end; without ``zone``, a 404 is a success."""
-        reply = await self.call(method, path, zone=zone, body=body)
-        for _ in range(ACTION_POLLS_MAX):
-            if reply.is_missing:
-                return
-            action = reply.data["action"]
-            if action["status"] == "success":
-                return
-            if action["status"] == "error":
-                text = f"the change failed at Hetzner: {error_message(action)[:120]}"
-                raise PushError("retryable", "action", text, scope="records")
-            await asyncio.sleep(ACTION_POLL_S)
-            reply = await self.call("GET", f"/actions/{action['id']}")
-        raise PushError("retryable", "action", "Hetzner has not finished the change yet", scope="records")
+    async def _act(
+        self, key: RecordKey, method: str, path: str, body: Any = None, *, needs_zone: bool = False
+    ) -> None:
+        """Start an action, and do not wait for its end. Without ``needs_zone``, a 404 is a success."""
+        reply = await self.call(method, path, zone=key.zone if needs_zone else None, body=body)
+        if not _has_ended(reply):
+            self.running.append(RunningChange(key, partial(self._poll, reply.data["action"]["id"])))
+
+    async def _poll(self, action_id: int) -> bool:
+        """Return whether an action has ended. Raises ``PushError`` if it has failed."""
+        try:
+            reply = await self.call("GET", f"/actions/{action_id}")
+        except PushError:
+            return False  # this says nothing about the change, and must not delay the next one
+        with self.parsing():
+            return _has_ended(reply)
+
+
+def _has_ended(reply: Reply) -> bool:
+    """Return whether the action in a response has ended. Raises ``PushError`` if it has failed."""
+    if reply.is_missing:
+        return True
+    action = reply.data["action"]
+    if action["status"] == "error":
+        text = f"the change failed at Hetzner: {error_message(action)[:120]}"
+        raise PushError("retryable", "action", text, scope="records")
+    return bool(action["status"] == "success")
 
 
 def _path(zone: Name, key: Key) -> str:

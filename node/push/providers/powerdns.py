@@ -72,16 +72,21 @@ class PowerDns(Provider):
         raises_serial = serial_rule == "DEFAULT" or (serial_rule == "INCREASE" and not is_edited)
         # A zone from "pdnsutil load-zone" lacks SOA-EDIT-API. If it kept its old serial, its secondaries would
         # not transfer the change.
-        if is_primary and serial_rule == "EPOCH":
-            await asyncio.sleep(1)  # two changes in one second would get the same serial
-        elif is_primary and not raises_serial:
+        if is_primary and not raises_serial and serial_rule != "EPOCH":
             rows.append(_change(await self._raise_serial(zone, served_serial), {}, []))
         await self.call("PATCH", _path(zone), zone=zone, body={"rrsets": rows})
+        if is_primary and serial_rule == "EPOCH" and await self._has_serial(zone, settings["serial"]):
+            await asyncio.sleep(1)  # a second change within one second has got the same serial
+            await self.call("PATCH", _path(zone), zone=zone, body={"rrsets": rows})
         if is_primary:
             with suppress(
                 PushError
             ):  # the change is made, and PowerDNS itself notices the serial within a minute
                 await self.call("PUT", f"{_path(zone)}/notify", zone=zone)
+
+    async def _has_serial(self, zone: Name, serial: int) -> bool:
+        with self.parsing():
+            return bool((await self._read_settings(zone))["serial"] == serial)
 
     async def _read_zone(self, zone: Name, name: Name | None) -> Any:
         query = {} if name is None else {"rrset_name": to_text(name)}

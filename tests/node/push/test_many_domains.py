@@ -98,6 +98,93 @@ def test_failover_costs_the_same_requests_with_any_number_of_domains(kind: str) 
     assert count_requests(20) == count_requests(1)
 
 
+@pytest.mark.parametrize("kind", FAKES)
+def test_no_failover_waits_for_the_end_of_another(kind: str) -> None:
+    account = ProviderAccount(kind)
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await sync(nodes)
+        await asyncio.sleep(60)
+        for number in range(5):
+            assert await fail_over(account, nodes, number) < 1.5
+
+    run(account, 5, scenario)
+
+
+def test_hetzner_is_behind_until_its_action_has_ended() -> None:
+    account = ProviderAccount("hetzner")
+
+    async def scenario(nodes: PusherNodes) -> None:
+        assert await until(nodes.is_synced, "synced", limit_s=30) > 20
+        await fail_over(account, nodes, 0)
+        await asyncio.sleep(19)
+        assert state_of(nodes.pushers[THIRD]) == "behind"
+        await until(nodes.is_synced, "synced", limit_s=4)
+
+    nodes = run(account, 1, scenario)
+    assert all(report.ok and not report.failed for report in nodes.reports())
+    assert {report.node for report in nodes.reports()} == {FIRST}
+
+
+def test_hetzner_keeps_up_with_changes_that_are_faster_than_its_actions() -> None:
+    account = ProviderAccount("hetzner")
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await sync(nodes)
+        for number in range(30):
+            assert await fail_over(account, nodes, number) < 1
+            await asyncio.sleep(5)
+            assert state_of(nodes.pushers[THIRD]) == "behind"
+
+    run(account, 30, scenario)
+
+
+def test_failed_action_at_hetzner_is_reported_and_repeated() -> None:
+    account = ProviderAccount("hetzner")
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await sync(nodes)
+        account.fake.action_error = "the zone is broken"
+        await fail_over(account, nodes, 0)
+        for _ in range(90):
+            await asyncio.sleep(1)
+            assert not nodes.is_synced()
+        assert "the zone is broken" in state_and_reason(nodes.pushers[THIRD])[1]
+        account.fake.action_error = ""
+        await sync(nodes)
+
+    run(account, 1, scenario)
+    assert account.www_texts(0) == [ALIVE]
+
+
+def test_action_that_hetzner_does_not_show_delays_no_failover() -> None:
+    account = ProviderAccount("hetzner")
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await sync(nodes)
+        account.break_requests(lambda _method, path: path.startswith("/actions/"), 500)
+        await fail_over(account, nodes, 0)
+        await asyncio.sleep(30)
+        assert await fail_over(account, nodes, 1) < 1
+        assert await until(nodes.is_synced, "synced", limit_s=200) > 100
+
+    nodes = run(account, 2, scenario)
+    assert "unconfirmed" in {failure.code for report in nodes.reports() for failure in report.failures}
+
+
+def test_min_interval_holds_while_an_action_runs() -> None:
+    account = ProviderAccount("hetzner")
+    account.target = replace(account.target, min_interval_ms=10_000)
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await sync(nodes)
+        await fail_over(account, nodes, 0)
+        await asyncio.sleep(1)
+        assert 8 < await fail_over(account, nodes, 1) < 11
+
+    run(account, 2, scenario)
+
+
 def test_failover_overtakes_the_first_push() -> None:
     account = ProviderAccount("desec")
 

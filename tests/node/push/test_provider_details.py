@@ -92,6 +92,21 @@ def test_secondaries_of_powerdns_learn_of_a_push(settings: dict[str, Any], seria
     assert any(request.endswith("/notify") for request in fake.requests) == (settings["kind"] != "Native")
 
 
+def test_powerdns_with_epoch_serials_waits_only_for_a_repeated_serial() -> None:
+    fake = PowerDnsZone(kind="Master", soa_edit_api="EPOCH")
+    answer = fake.answer
+
+    def answer_with_new_serial(method: str, *rest: Any) -> Answer:
+        if method == "PATCH":
+            fake.settings["serial"] = 1_800_000_000
+        return answer(method, *rest)
+
+    fake.answer = answer_with_new_serial
+    push("powerdns", fake, FAILOVER)
+    assert fake.log[-1].time == fake.log[0].time
+    assert sum(request.startswith("PATCH") for request in fake.requests) == 1
+
+
 @pytest.mark.parametrize(("kind", "expected"), [("powerdns", 30), ("route53", 30), ("gandi", None)])
 def test_negative_ttl_is_known_where_users_can_change_the_soa(kind: str, expected: int | None) -> None:
     fake = FAKES[kind]()

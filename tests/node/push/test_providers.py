@@ -27,7 +27,7 @@ from node.zone.name import from_text
 from node.zone.rrset import type_from_text
 from tests.support.push.memory_target import AAAA, WWW, ZONE, A, addresses, replaced_or_raise, rrset
 from tests.support.push.provider_account import ProviderAccount
-from tests.support.push.providers import FAKES, TOKEN, Fake, FakeCloudflare, FakeDynu, FakeHetzner, FakeRoute53
+from tests.support.push.providers import FAKES, TOKEN, Fake, FakeCloudflare, FakeDynu, FakeRoute53
 from tests.support.push.servers import PowerDns
 
 RECORD_KINDS = ("digitalocean", "cloudflare", "dynu")
@@ -287,17 +287,6 @@ def test_dynu_errors_in_body() -> None:
     service.fake.next_answers = [None]  # a dropped connection is asked once more
     service.push(desired("192.0.2.1"))
     assert service.texts() == ["192.0.2.1"]
-
-
-def test_hetzner_waits_for_actions() -> None:
-    service = FakeService("hetzner")
-    assert isinstance(service.fake, FakeHetzner)
-    service.fake.polls_left = 4
-    service.push(desired("192.0.2.1"))
-    assert "GET /actions/7" in service.fake.requests
-    service.fake.action_error = "zone is locked"
-    with pytest.raises(PushError, match="zone is locked"):
-        service.push(desired("192.0.2.2", known=("192.0.2.1",)))
 
 
 def test_total_timeout_of_request(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterable
-from typing import Any
+from typing import Any, NamedTuple
 
 from tests.support.push.providers.base import (
     ZONE,
@@ -10,6 +10,7 @@ from tests.support.push.providers.base import (
     Fake,
     Key,
     RefusedRequest,
+    RRsets,
     absolute,
     relative,
     unix_time_in,
@@ -19,11 +20,19 @@ from tests.support.push.providers.rates import TokenBucket
 _QUOTED_STRINGS = re.compile(r'("([^"\\]|\\.)*" ?)+')
 
 
+class _Action(NamedTuple):
+    ends_at: float
+    error: str
+    undo: RRsets
+
+
 class FakeHetzner(Fake):
     """A project has 3,600 requests, and regains one each second. An RRset with the TTL None has that of its zone.
 
     Source: the reference at docs.hetzner.cloud and its OpenAPI file, and the error codes in hetznercloud/hcloud-go.
-    The error for a CNAME conflict is an assumption, as is the refusal to read an unknown type.
+    The duration of actions is from qdm12/ddns-updater. Hetzner's webhook for external-dns runs many of them at once.
+    The error for a CNAME conflict is an assumption, as are the refusal to read an unknown type and the undoing of a
+    failed action.
     """
 
     prefix = "/v1"
@@ -41,8 +50,11 @@ class FakeHetzner(Fake):
         """The quota of each zone, which depends on the account."""
         self.locked_writes = 0
         """So many of the next writes find another action running."""
-        self.polls_left = 0
+        self.action_s = 20.0
+        """How long an action runs. Its change shows at once."""
         self.action_error = ""
+        """While this is set, the changes of new actions are undone when those end."""
+        self._actions: list[_Action] = []
 
     def served(self, name: str, type_: str) -> tuple[int, list[str]]:
         ttl, texts = super().served(name, type_)
@@ -69,9 +81,13 @@ class FakeHetzner(Fake):
         return _error(422, "invalid_input", text)
 
     def route(self, method: str, parts: list[str], query: dict[str, str], body: Any) -> Answer:
+        for action in self._actions:
+            if action.undo and self.clock() >= action.ends_at:
+                key, (ttl, texts) = action.undo.popitem()
+                self.put(*key, ttl, texts)
         match method, parts:
-            case "GET", ["actions", _] | ["zones", "actions", _]:
-                return self._action(200)
+            case "GET", ["actions", number] | ["zones", "actions", number]:
+                return 200, {}, self._show_action(int(number))
             case _, ["zones", given, *rest]:
                 zone = self.zone_with(int(given)) if given.isdecimal() else given
                 if zone in self.zones:
@@ -95,7 +111,7 @@ class FakeHetzner(Fake):
                 if key in self.rrsets:
                     return _error(409, "uniqueness_error", "rrset exists")
                 self._write(zone, key, body.get("ttl"), _values(body))
-                return 201, {}, {"rrset": self._row(zone, key), **self._action(201)[2]}
+                return 201, {}, {"rrset": self._row(zone, key), **self._start_action(key, None, [])}
             case _, ["rrsets", node, type_, *rest]:
                 return self._rrset(method, zone, self._key(zone, node, type_), rest, body)
         return _error(404, "not_found", "path not found")
@@ -123,7 +139,7 @@ class FakeHetzner(Fake):
                 self.put(*key, ttl, [text for text in texts if text not in _values(body)])
             case _:
                 return _error(404, "not_found", "path not found")
-        return self._action(201)
+        return 201, {}, self._start_action(key, ttl, texts)
 
     def _key(self, zone: str, node: str, type_: str) -> Key:
         self.require_type(type_)
@@ -162,11 +178,16 @@ class FakeHetzner(Fake):
             "records": [{"value": text, "comment": ""} for text in texts],
         }
 
-    def _action(self, status: int) -> Answer:
-        self.polls_left -= 1
-        word = "running" if self.polls_left > 0 else "error" if self.action_error else "success"
-        error = {"code": "failed", "message": self.action_error} if word == "error" else None
-        return status, {}, {"action": {"id": 7, "status": word, "error": error}}
+    def _start_action(self, key: Key, former_ttl: int | None, former_texts: list[str]) -> dict[str, Any]:
+        undo = {key: (former_ttl, former_texts)} if self.action_error else {}
+        self._actions.append(_Action(self.clock() + self.action_s, self.action_error, undo))
+        return self._show_action(len(self._actions))
+
+    def _show_action(self, number: int) -> dict[str, Any]:
+        action = self._actions[number - 1]
+        word = "running" if self.clock() < action.ends_at else "error" if action.error else "success"
+        error = {"code": "failed", "message": action.error} if word == "error" else None
+        return {"action": {"id": number, "status": word, "error": error}}
 
 
 def _values(body: Any) -> list[str]:

@@ -1,8 +1,10 @@
 # Gives each pod its name. The pods must find each other before they can be ready.
+# A ServiceMonitor of Prometheus selects it by its label, and so finds each node once, also one that is not ready.
 apiVersion: v1
 kind: Service
 metadata:
   name: nodes
+  labels: { app: quorumdns }
 spec:
   clusterIP: None
   publishNotReadyAddresses: true

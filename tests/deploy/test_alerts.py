@@ -94,7 +94,38 @@ def test_alert_fires(tmp_path: Path, alert: str, series: str, bad: float, good: 
         promtool("test", "rules", str(test))
 
 
+def test_every_query_by_service_knows_the_renamed_label() -> None:
+    dashboard = (RULES.parent / "grafana" / "quorumdns.json").read_text()
+    for query in (*expressions(), *re.findall(r'"expr": (.*)', dashboard)):
+        assert query.count("by (service") <= query.count("exported_service"), query
+
+
+@with_promtool
+def test_alert_names_our_service_beside_that_of_kubernetes(tmp_path: Path) -> None:
+    series = [
+        {"series": f'qdns_service_down{{service="nodes",exported_service="{name}"}}', "values": f"{value}x10"}
+        for name, value in (("www", 1), ("mail", 0))
+    ]
+    expectation = {
+        "expr": 'count by (service) (ALERTS{alertname="QuorumdnsServiceDown",alertstate="firing"})',
+        "eval_time": "5m",
+        "exp_samples": [{"labels": '{service="www"}', "value": 1}],
+    }
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": [expectation]}
+    path = tmp_path / "test.yml"
+    path.write_text(json.dumps({"rule_files": [str(RULES)], "tests": [test]}))
+    promtool("test", "rules", str(path))
+
+
 MANY = (
+    (
+        "QuorumdnsTwoLeaders",
+        (
+            ('qdns_raft_is_leader{job="nodes",instance="ns1"}', "1x120"),
+            ('qdns_raft_is_leader{job="api",instance="OTHER"}', "1x120"),
+        ),
+        {"OTHER": ("ns2", "ns1")},
+    ),
     (
         "QuorumdnsRestarting",
         (

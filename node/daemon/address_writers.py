@@ -40,6 +40,11 @@ class AddressWriters:
         state = self._cluster.state
         return self._current_rights(state).covers_as_tenant(state, name)
 
+    def has_customer(self, apex: Name) -> bool:
+        """Return whether such a client can change more than the addresses of a zone's own name."""
+        state = self._cluster.state
+        return self._current_rights(state).covers_as_customer(state, apex)
+
     def _current_rights(self, state: State) -> AddressRights:
         # A table that did not change is the same object.
         inputs = state.tokens, state.users, state.tsig_keys, state.oidc, self._file.tokens, self._grants()

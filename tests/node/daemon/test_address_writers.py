@@ -56,6 +56,29 @@ def test_scopes_count_as_soon_as_they_change(scopes, count):
     assert writable(writers) == [*NAMES[:count]]
 
 
+@pytest.mark.parametrize(
+    ("scope", "grant", "is_customer"),
+    [
+        ("records:write zone=a.test name=a.test type=A,AAAA", None, False),
+        ("records:write zone=a.test type=A,AAAA,CNAME", None, False),
+        ("records:write zone=a.test name=www.a.test", None, False),
+        ("services:write zone=a.test", None, False),
+        ("read", "a.test A AAAA", False),
+        ("read", "**.a.test", True),
+        ("records:write zone=a.test type=A,MX", None, True),
+        ("records:write zone=a.test", None, True),
+        ("write zone=a.test", None, True),
+        ("write", None, False),
+    ],
+)
+def test_client_that_changes_only_addresses_is_no_customer(scope, grant, is_customer):
+    cluster = SimpleNamespace(state=with_zones("a.test", "b.test"), keyring=None)
+    file = FileSettings()
+    file.tokens = (Token("client", "", (scope,)),)
+    grants = {from_text("key"): (grant_from_text(grant),)} if grant else {}
+    assert AddressWriters(cluster, file, lambda: grants).has_customer(from_text("a.test")) == is_customer
+
+
 def test_tsig_keys_and_primaries_count():
     state = with_zones("a.test", "b.test", secondary_zones=Map({from_text("b.test"): None}))
     grants = {from_text("key"): (grant_from_text("*.fra.a.test A"), grant_from_text("**.a.test TXT"))}

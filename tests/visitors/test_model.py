@@ -11,14 +11,11 @@ KEPT_ADDRESS_SEEDS = (1022, 1026)
 """Rare cases: a host name keeps its addresses after its dead pool is deleted, or after it has lost a family."""
 FALLBACK_SEEDS = (2043, 2050, 2099)
 """Rare cases: a pool gives its fallback, because all of its addresses are withdrawn, or new and dead."""
-KNOWN_FAULT_SEEDS = (16,)
-"""These meet the fault with a pool's fallback in docs/development/known-faults.md."""
-STEP_SEEDS = tuple(seed for seed in USUAL_SEEDS if seed not in KNOWN_FAULT_SEEDS)
 
 
 @pytest.mark.parametrize(
     "seed",
-    read_seeds("QDNS_VISITORS_SEEDS", (*STEP_SEEDS, *DRY_RUN_SEEDS, *KEPT_ADDRESS_SEEDS, *FALLBACK_SEEDS)),
+    read_seeds("QDNS_VISITORS_SEEDS", (*USUAL_SEEDS, *DRY_RUN_SEEDS, *KEPT_ADDRESS_SEEDS, *FALLBACK_SEEDS)),
 )
 def test_promises_hold_after_every_step(seed: int) -> None:
     run_seed(seed)

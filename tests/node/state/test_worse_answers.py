@@ -584,6 +584,23 @@ def test_last_ipv4_endpoint_is_not_protected_in_format_5() -> None:
     assert cluster.published == (SIX,)
 
 
+@pytest.mark.parametrize(("format_", "outcome"), [(5, Accepted), (6, Refused)])
+def test_no_dead_ipv4_address_joins_the_fallback_of_a_pool(format_: int, outcome: type) -> None:
+    cluster = HostCluster()
+    cluster.state = replace(cluster.state, format=format_)
+    cluster.do(pool(EU, ONE, when_down="fallback", fallback=(IpAddress(FIVE),)))
+    cluster.do(pool(SHOP, EU, SIX, fail_open=FailOpen(60)))
+    for name, address in ((EU, ONE), (SHOP, ONE), (SHOP, SIX)):
+        cluster.vote(name, address, up=True)
+    cluster.vote(EU, ONE, up=False)
+    cluster.do(drain_in(EU, ONE))
+    cluster.vote(SHOP, FIVE, up=True)
+    cluster.do(PutEndpoint(from_text(SHOP), *endpoints(TWO)))
+    cluster.vote(SHOP, TWO, up=False)
+    assert cluster.answer(SHOP) == f"{FIVE} {SIX}"
+    assert isinstance(cluster.try_(drain_in(SHOP, SIX)).result, outcome)
+
+
 def test_dead_ipv4_endpoint_can_be_drained() -> None:
     cluster = make_cluster((SIX,), (ONE,))
     cluster.do(drain(ONE))

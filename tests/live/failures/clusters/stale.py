@@ -55,7 +55,6 @@ def large_packets_dropped(incident: Incident) -> None:
         incident.put(leader, "/v1/zones/example.org/rrsets/large.example.org/TXT", {"rdatas": rdatas})
         incident.write("behind-tunnel", leader, other)
         incident.expect_answer("before-tunnel", "SERVFAIL", stuck)
-        # The leader connects again. Since OpenSSL 3.5, the keys of that handshake need a large packet, too.
         incident.confirm(f"ns{stuck}", by=other)
         assert "MTU" in incident.nodes.api("GET", stuck, "/v1/status", timeout_s=60).json()["behind"]
     incident.expect_answer("behind-tunnel", ADDRESS)

@@ -167,6 +167,13 @@ class NodeStatus(Struct):
             "only with scope=monitor"
         ),
     ] = UNSET
+    transfer_clients: Annotated[
+        list[tuple[str, str, str, int, bool]] | UnsetType,
+        doc(
+            "who has transferred with a key: the zone (empty for many), the address, the key, until when it is "
+            "notified (seconds since 1970), and whether it has answered for the zone; only with scope=monitor"
+        ),
+    ] = UNSET
     clock_offset_s: Annotated[float | None, doc("how far its clock is ahead of the cluster's time")] = None
     round_trip_ms: Annotated[
         float | None, doc("the round-trip time between this node and the node that answers the request")

@@ -110,6 +110,7 @@ def monitor_row(context: NodeContext) -> NodeStatus:
     row.unreadable_receivers = sorted({*stored, *settings.unreadable} - settings.receivers.keys())
     row.public_url = context.public_url()
     row.delays = list(context.dns.freshness.find_delays(context.state().whole))
+    row.transfer_clients = context.dns.monitor.transfer_clients.share()
     return row
 
 

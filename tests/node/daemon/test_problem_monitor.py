@@ -19,6 +19,7 @@ from node.cluster.cluster_tables import ClusterTables
 from node.cluster.peers import DEADLINE_S, PeerAnswer
 from node.daemon import problem_monitor
 from node.daemon.problem_monitor import ProblemMonitor
+from node.dns.server.transfer_clients import TransferClients
 from node.monitoring.cluster_status import monitor_row
 from node.notify.alarm_file import FILE_NAME
 from node.notify.alarms import CONFIRMING_ROUNDS, Alarm
@@ -122,6 +123,24 @@ def test_nodes_tell_each_other_which_receivers_they_cannot_read(cluster: FakeClu
         watched.answers[node] = PeerAnswer({**(watched.answers[node].row or {}), "unreadable_receivers": value})
     watched.run(1)
     assert watched.context.notifier.unable_nodes == {"in_file": {"ns2"}, "stored": {"ns2"}}
+
+
+def test_transfer_clients_reach_other_nodes_and_outlast_a_restart(cluster: FakeCluster, tmp_path: Path) -> None:
+    def start(data_dir: Path | None) -> tuple[Watched, TransferClients]:
+        watched = Watched(cluster, data_dir)
+        clients = TransferClients(lambda: {from_text("xfr")}, lambda: cluster.now_ms)
+        watched.context.dns.monitor.transfer_clients = clients
+        return watched, clients
+
+    zone = next(iter(cluster.state.zones.values()))
+    other, clients = start(None)
+    clients.note_transfer(zone, "203.0.113.51", from_text("xfr"))
+    watched, _ = start(tmp_path)
+    watched.answers["ns2"] = PeerAnswer(as_json(monitor_row(other.context)))
+    watched.run(1)
+    restarted, clients = start(tmp_path)
+    restarted.run(1)
+    assert [target.host for target in clients.find(zone.name)] == ["203.0.113.51"]
 
 
 def test_node_that_is_down_is_in_the_event_list(cluster: FakeCluster) -> None:

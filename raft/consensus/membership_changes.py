@@ -52,12 +52,14 @@ class MembershipChanges:
         self._require_reachable(change, changed)
         return self._core.leadership.append_membership(changed)
 
-    def _transfer_leadership(self, name: str) -> LogPosition:
+    def _transfer_leadership(self, name: str) -> LogPosition | None:
         core = self._core
         if name != core.engine.own.id:
             if name not in core.members.log.current.voters:
                 raise RefusedChange(f"{name} is not a voter, so it cannot lead")
             if not core.leadership.transfer(name):
+                if core.sender.stop_batching():
+                    return None  # the leader itself may have kept it behind
                 raise RefusedChange(f"{name} is not connected or not up to date; try again when it is")
         return core.engine.commit_index, 0
 

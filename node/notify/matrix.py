@@ -15,8 +15,6 @@ from http import HTTPStatus
 from typing import Any
 from urllib.parse import quote
 
-from node.state.notification import NotificationError
-
 _CACHE_S = 60
 """Seconds until the server is asked again who reads an encrypted room. Apprise would wait 20 days."""
 _ROOM_ID_WITHOUT_SERVER = re.compile(r"![A-Za-z0-9_-]{43}")
@@ -48,14 +46,14 @@ def begin_matrix_message(plugin: Any) -> None:
     plugin.home_server = plugin.user_id and plugin.home_server
     # Without a room in the URL, Apprise would keep the rooms that the account was in at the first message.
     plugin.rooms = list(plugin.rooms_of_url)
+    plugin.lacks_room = False
 
 
 def _fetch(plugin: Any, path: str, *args: Any, **options: Any) -> Any:
-    """Send a request, unless it creates a room. Raises ``NotificationError``."""
+    """Send a request, unless it creates a room. Then set ``lacks_room``, and let the plugin go on to other rooms."""
     if path == "/createRoom":
-        raise NotificationError(
-            "the room does not exist; create it, invite the account, and put its address or ID into the URL"
-        )
+        plugin.lacks_room = True
+        return False, {}, HTTPStatus.FORBIDDEN
     return type(plugin)._fetch(plugin, path, *args, **options)  # noqa: SLF001
 
 

@@ -58,7 +58,7 @@ class PendingEvents:
         self._progress = progress
 
         runs = self._runs
-        while runs and self._is_done(runs[0].last):
+        while runs and self._is_run_done(runs[0]):
             runs.popleft()
         # The backlog of a receiver that fails for a day must not outgrow the State.
         if not runs or self._added > 4 * (len(state.events) + len(state.older_events)):
@@ -70,7 +70,7 @@ class PendingEvents:
         runs = self._runs
         while len(runs) > 1 and not (find_event(state, runs[0].last) or find_event(state, runs[1].last)):
             first = runs.popleft()
-            runs[0] = first if self._is_done(runs[0].last) else first.join(runs[0])
+            runs[0] = first if self._is_run_done(runs[0]) else first.join(runs[0])
 
     def list_oldest(self, state: State, limit: int) -> list[Numbered]:
         """Return the first events. One ``events.missed`` stands for each run that the State has dropped."""
@@ -104,6 +104,10 @@ class PendingEvents:
         position = bisect_left(ahead, number)
         return number < self._progress.next or number in ahead[position : position + 1]
 
+    def _is_run_done(self, run: _Run) -> bool:
+        # The last of several dropped events may have overtaken the others, whose loss must still be reported.
+        return self._is_done(run.last) if run.size == 1 else run.last < self._progress.next
+
     def _clear(self) -> None:
         self._runs = deque()
         self._critical.clear()
@@ -136,7 +140,7 @@ class PendingEvents:
         """Yield the runs that are not done, with their events. Dropped ones that follow each other are joined."""
         dropped: _Run | None = None
         for run in runs:
-            if self._is_done(run.last):
+            if self._is_run_done(run):
                 continue
             event = find_event(state, run.last)
             if event is None:

@@ -5,6 +5,7 @@ import random
 from collections import Counter
 
 import pytest
+from immutables import Map
 from msgspec.structs import replace
 
 from node.notify import pending
@@ -113,6 +114,19 @@ def test_takeovers_lose_and_double_nothing(receiver: Receiver) -> None:
         for name in "abcde":
             numbers = [event.index for event in sent if event.data["service"] == name]
             assert numbers == sorted(numbers), seed
+
+
+def test_loss_is_reported_although_its_last_event_was_sent_early() -> None:
+    backlog = Backlog("abdDe")
+    first = backlog.log.state.events_next - 5
+    backlog.send()
+    backlog.send()
+    state = backlog.log.state
+    backlog.log.state = replace(state, events=Map({first + 4: state.events[first + 4]}))
+    backlog.restart()
+    (missed,) = backlog.send()
+    assert missed.kind == "events.missed"
+    assert backlog.send_all() == "e"
 
 
 def test_work_for_each_event_does_not_grow_with_the_backlog(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -299,10 +299,11 @@ def _read_zone(
         text = server.files.read_zone_file(path)
     except OSError as error:
         return Skipped(name, f"cannot read {path}: {os_reason(error)}")
-    if _is_empty_local_zone(name, text):
-        return Skipped(name, _LOCAL_ZONE, is_error=False)
 
     settings = _settings(server.options + view.block) | own
+    if _is_empty_local_zone(name, text, settings):
+        return Skipped(name, _LOCAL_ZONE, is_error=False)
+
     notes = [note for key, note in _NOTES.items() if key in settings and not _is_off(settings[key])]
     if len(server.views) > 1:
         notes.append("the clients of the other views get these answers, too")
@@ -339,11 +340,14 @@ def _find_reason_to_skip(name: str, zone: Statement, settings: Settings) -> Skip
     return None
 
 
-def _is_empty_local_zone(name: str, text: str) -> bool:
+def _is_empty_local_zone(name: str, text: str, settings: Settings) -> bool:
     """Return whether a zone only keeps reverse lookups off the Internet, as those of ``zones.rfc1918`` do (RFC 6303).
 
-    The name of its file says nothing, because people add their records to ``db.empty``.
+    The name of its file says nothing, because people add their records to ``db.empty``. With dynamic updates, those
+    may be only in the journal.
     """
+    if any(key in settings and not _is_off(settings[key]) for key in ("allow-update", "update-policy")):
+        return False
     if not name.endswith(".arpa") or len(text) > _EMPTY_ZONE_CHARACTERS_MAX:
         return False
     try:
@@ -351,7 +355,7 @@ def _is_empty_local_zone(name: str, text: str) -> bool:
         rrsets = zone_file.parse(text, apex, 0).rrsets
     except ValueError:
         return False
-    is_local = any(rrset.type == SOA and b"\x09localhost\x00" in rrset.rdatas[0] for rrset in rrsets)
+    is_local = any(rrset.type == NS and rrset.rdatas == (from_text("localhost"),) for rrset in rrsets)
     return is_local and all(rrset.name == apex and rrset.type in (SOA, NS, A, AAAA) for rrset in rrsets)
 
 

@@ -78,6 +78,23 @@ def test_empty_reverse_zones_of_bind_are_left_out(run_commands: RunCommands) -> 
     assert "1 new, 1 skipped" in preview.out
 
 
+@pytest.mark.parametrize(
+    ("server", "setting"),
+    [
+        ("localhost.", "allow-update { key dhcp; };"),
+        ("localhost.", "update-policy local;"),
+        ("ns1.example.com.", ""),
+    ],
+)
+def test_reverse_zone_in_use_is_imported_without_records(
+    run_commands: RunCommands, server: str, setting: str
+) -> None:
+    Path("db.new").write_text(f"$TTL 60\n@ SOA localhost. root.localhost. 1 60 60 60 60\n@ NS {server}\n")
+    Path("named.conf").write_text(f'zone "2.0.192.in-addr.arpa" {{ type master; file "db.new"; {setting} }};\n')
+    (preview,) = run_commands("import named.conf --dry-run")
+    assert "1 new" in preview.out
+
+
 @pytest.mark.usefixtures("bind")
 def test_named_conf(run_commands: RunCommands, cluster: FakeCluster) -> None:
     command = "import old/etc/named.conf --root old --accept-loss"

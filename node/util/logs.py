@@ -292,6 +292,20 @@ _tracebacks = structlog.processors.ExceptionRenderer(
 """Tracebacks leave out local variables, because those may contain tokens and keys."""
 
 
+class _LibraryLines(logging.Handler):
+    """Passes on the warnings and errors of libraries such as uvicorn, which ``logging`` would print as plain text."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        values: dict[str, object] = {"library": record.name, "detail": record.getMessage().strip()}
+        error = record.exc_info[1] if record.exc_info else None
+        if isinstance(error, OSError):  # clients cause these, so they are no internal errors
+            values["error"] = str(error)
+        elif error is not None:
+            values["exc_info"] = error
+        log = logger.error if record.levelno >= logging.ERROR else logger.warning
+        log("library.logged", **values)
+
+
 def configure_logging(level: str = "info", log_format: LogFormat = "auto") -> None:
     """Set up structlog. ``auto`` is console on a terminal, journald under systemd, else JSON.
 
@@ -299,6 +313,8 @@ def configure_logging(level: str = "info", log_format: LogFormat = "auto") -> No
     """
     stderr = queue_standard_streams()
     set_level(cast(LogLevel, level))
+    # A handler of the root logger would also get the lines of urllib3, whose URLs may contain secrets.
+    logging.lastResort = _LibraryLines(logging.WARNING)
     chosen = _chosen() if log_format == "auto" else log_format
     output = JournalLogger(stderr) if chosen == "journal" else StderrLogger(stderr)
     structlog.configure(

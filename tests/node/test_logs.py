@@ -44,6 +44,25 @@ def test_traces_hold_no_local_variables(log_format: str) -> None:
     assert "qdns_topsecret" not in ended.stderr
 
 
+_LIBRARY = """
+import logging
+from node.util.logs import configure_logging
+
+configure_logging("info", "json")
+logging.getLogger("uvicorn.error").error("Exception in %s\\n", "ASGI application", exc_info=LookupError("no row"))
+logging.getLogger("asyncio").error("Fatal error on transport", exc_info=ConnectionResetError("reset"))
+"""
+
+
+def test_lines_of_libraries_have_the_format_of_the_log() -> None:
+    command = [sys.executable, "-c", _LIBRARY]
+    ended = subprocess.run(command, capture_output=True, text=True, check=True, timeout=20)
+    fault, reset = map(json.loads, ended.stderr.splitlines())
+    assert fault["detail"] == "Exception in ASGI application"
+    assert fault["exception"][0]["exc_value"] == "no row"
+    assert reset["error"] == "reset"
+
+
 class Clock:
     now_s = 100.0
 

@@ -12,6 +12,7 @@ from node.api.record_index import data_text
 from node.util.field_types import parse_whole_seconds
 from node.util.text import is_whole_number
 from node.zone.name import BadName, Name, format_name, from_text, is_within, relative_text, to_text
+from node.zone.octal_escapes import refuse_octal_escapes
 from node.zone.rdata_text import rdata_from_input
 from node.zone.rrset import CAA, SOA, TTL_MAX, TXT, BadRdata, type_to_text
 
@@ -134,6 +135,7 @@ def read_owner(text: str, apex: Name) -> Name:
     if len(text.split()) > 1:
         raise invalid_body([("/name", "a name cannot contain spaces")])
     try:
+        refuse_octal_escapes(text)
         name = apex if text in ("", "@") else from_text(text)
         if not is_within(name, apex):
             name = from_text(text, apex)

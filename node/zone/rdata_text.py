@@ -2,7 +2,6 @@
 
 import io
 import re
-import string
 import struct
 from collections.abc import Iterator
 from functools import lru_cache, partial
@@ -22,6 +21,7 @@ from node.zone import address_hints
 from node.zone.address_hints import SVCB_TYPES
 from node.zone.files.fast_records import plain_address, plain_text
 from node.zone.name import Name, require_short_text
+from node.zone.octal_escapes import refuse_octal_escapes
 from node.zone.rdata_formats import count_listed_types
 from node.zone.rrset import (
     AAAA,
@@ -52,6 +52,7 @@ _L64 = 106
 RDATA_CHARACTERS_MAX = 300_000
 """Enough for the longest record with every byte escaped."""
 TTL_CHARACTERS_MAX = 20
+_OTHER_SPACE = re.compile(r"[^\S\x00-\x7f]")
 _WORD = re.compile(r'(?:\\.|[^ \t\n;"()\\])+;?')
 """A word of a zone file, with the semicolon that follows it directly."""
 _NAME_ONLY_TYPES = {7: 1, 8: 1, 9: 1, 14: 2}
@@ -85,24 +86,6 @@ def parse_ttl(text: str) -> int:
     return dns.ttl.from_text(text)
 
 
-_ESCAPE = re.compile(r"\\([0-7]{3}|.)")
-
-
-def _refuse_octal_escapes(name: str) -> None:
-    r"""Refuse an escape from a listing of Route 53, which writes ``*`` as ``\052``. Raises ``ValueError``.
-
-    Escapes are decimal (RFC 1035 section 5.1), so that would be ``4``. But nobody escapes a digit or a letter.
-    """
-    for code in filter(lambda code: len(code) == 3, _ESCAPE.findall(name)):
-        read = chr(int(code))
-        meant = chr(int(code, 8))
-        if read.isascii() and read.isalnum() and meant in string.punctuation:
-            written = meant if meant in "*/" else f"\\{ord(meant):03d}"
-            raise ValueError(
-                f"\\{code} means {read} here, but {meant} in the octal notation of Route 53; write {written} or {read}"
-            )
-
-
 class RecordReader(dns.tokenizer.Tokenizer):
     """Parses a record in zone file syntax; it remembers what is stored differently."""
 
@@ -124,7 +107,7 @@ class RecordReader(dns.tokenizer.Tokenizer):
     ) -> dns.name.Name:
         """Parse a name. dnspython calls this for the names in all record types."""
         require_short_text(token.value)
-        _refuse_octal_escapes(token.value)
+        refuse_octal_escapes(token.value)
         name = super().as_name(token, origin, relativize, relativize_to)
         if not token.value.isascii():
             self.encoded_names[token.value] = name
@@ -136,7 +119,11 @@ class RecordReader(dns.tokenizer.Tokenizer):
 
     def read_strings(self) -> list[dns.tokenizer.Token]:
         """Return the character strings up to the end of the line."""
-        return self.get_remaining()
+        tokens = self.get_remaining()
+        # It looks like the blank between two strings, but would become a part of the text.
+        if any(not token.is_quoted_string() and _OTHER_SPACE.search(token.value) for token in tokens):
+            raise ValueError("a space outside the quotes is not an ordinary blank")
+        return tokens
 
     def read_rdata(self, type_: int, origin: dns.name.Name | None) -> tuple[bytes, str]:
         """Parse the data of a record up to the end of the text; return it with its comment.

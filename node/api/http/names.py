@@ -28,6 +28,7 @@ from node.zone.name import (
     to_text,
     unescape_hyphen,
 )
+from node.zone.octal_escapes import refuse_octal_escapes
 from node.zone.rdata_text import rdata_from_input
 from node.zone.reverse import reverse_zones
 from node.zone.rrset import BadRdata, type_from_text
@@ -42,6 +43,7 @@ _URL = re.compile(r"://|[/:][^.]*$")
 def read_name(text: str, origin: Name | None = None) -> Name:
     """Read a name; the final dot may be left out. Raises ``Problem``."""
     try:
+        refuse_octal_escapes(text)
         return from_text(text, origin) if text == "@" else from_text(text)
     except BadName as error:
         raise Problem("invalid", f"{text[:TEXT_CHARACTERS_MAX]!r} is not a valid name: {error}") from None

@@ -30,6 +30,7 @@ from node.state.model.command_types import AddRdatas, PutRRset, RemoveRdatas
 from node.state.state import State
 from node.state.zone_defaults import present_settings, settings_index
 from node.zone.name import BadName, Name, format_name, from_text, is_full_name, to_text
+from node.zone.octal_escapes import refuse_octal_escapes
 from node.zone.rrset import RDATAS_MAX, RRset
 
 _Zones = Annotated[ZoneSelectors, Meta(min_length=1)]
@@ -122,6 +123,7 @@ def _name_in(apex: Name, text: str) -> Name:
     if is_full_name(text, apex):
         raise invalid_body([("/name", f"{text} is a full name; with several zones, write it like www or @")])
     try:
+        refuse_octal_escapes(text)
         return from_text(text, apex)
     except BadName as error:
         raise Problem(

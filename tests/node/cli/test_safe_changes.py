@@ -297,3 +297,12 @@ def test_disabled_records_are_not_replaced_by_nothing(run_commands: RunCommands,
     assert result.code == ExitCode.CONFLICT
     assert "would have no endpoint" in result.err
     assert before.zones is cluster.state.zones
+
+
+@pytest.mark.parametrize(
+    "name", [r"'\052.example.org'", r"'\052' --zone example.org", r"'\052' --zone *.org -y"]
+)
+def test_octal_escape_is_not_read_as_another_name(run_commands: RunCommands, name: str) -> None:
+    (refused,) = run_commands(f"record add {name} A {ONE}")
+    assert refused.code != ExitCode.DONE
+    assert "write * or 4" in refused.err

@@ -419,7 +419,7 @@ def test_decimal_escapes_are_no_octal_ones():
     assert records_of(r'\042.a\\052 TXT "\052"') == [r'*.a\\052.example.com. 5 TXT "4"']
 
 
-@pytest.mark.parametrize("line", ["www 300 IN A 192.0.2.1", "@ MX ( 10\nmail )"])
+@pytest.mark.parametrize("line", ["www 300 IN A 192.0.2.1", "@ MX ( 10\nmail )", '@ TXT "a" "b" '])
 def test_no_break_space_is_named(line):
     for position in (position for position, char in enumerate(line) if char == " "):
         ((_, text),) = problems_of(f"{line[:position]}\N{NO-BREAK SPACE}{line[position + 1 :]}")

@@ -6,7 +6,6 @@ serials, so a secondary may transfer from any of them.
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from itertools import groupby
 
 from node.dns.message import pack_stream
 from node.dns.query import Query
@@ -38,7 +37,7 @@ def changes_since(zone: Zone, serial: int) -> tuple[Delta, ...] | None:
     newest = []
     for delta in reversed(zone.history):  # most secondaries lack only the last few
         newest.append(delta)
-        if delta.serial_from == serial:
+        if delta.serial_from == serial and not delta.shares_serial:
             return tuple(reversed(newest))
     return None
 
@@ -55,8 +54,7 @@ def _zone_records(zone: Zone, soa: RRset) -> Iterator[RRset]:
 def _change_records(deltas: tuple[Delta, ...], soa: RRset) -> Iterator[RRset]:
     """Yield each change as the old SOA, removed records, the new SOA, added records (RFC 1995 section 4)."""
     yield soa
-    for _, of_entry in groupby(deltas, lambda delta: delta.index):
-        delta = _condense(list(of_entry))
+    for delta in map(_condense, _group_by_entry(deltas)):
         removed = _served_rrsets(delta.removed)
         added = _served_rrsets(delta.added)
         yield from _select_soa(delta.removed)
@@ -64,6 +62,15 @@ def _change_records(deltas: tuple[Delta, ...], soa: RRset) -> Iterator[RRset]:
         yield from _select_soa(delta.added)
         yield from _missing_records(added, removed)
     yield soa
+
+
+def _group_by_entry(deltas: Iterable[Delta]) -> list[list[Delta]]:
+    groups: list[list[Delta]] = []
+    for delta in deltas:
+        if not groups or not (delta.shares_serial or delta.index == groups[-1][-1].index):
+            groups.append([])
+        groups[-1].append(delta)
+    return groups
 
 
 def _condense(deltas: list[Delta]) -> Delta:

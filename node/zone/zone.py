@@ -9,11 +9,12 @@ from hashlib import blake2b
 from heapq import merge
 from itertools import chain, islice, takewhile
 from operator import attrgetter
-from typing import Any, Final, overload
+from typing import Annotated, Any, Final, overload
 
 import msgspec
 from immutables import Map
 
+from node.util.since import Since
 from node.zone import serial as serials
 from node.zone.address_hints import SVCB_TYPES, auto_targets
 from node.zone.budget import charge, charge_for_loop
@@ -151,6 +152,8 @@ class Delta(msgspec.Struct, frozen=True, omit_defaults=True):
     added: tuple[RRset, ...]
     expired: tuple[LeaseKey, ...] = ()
     """Expired leases that caused the change."""
+    shares_serial: Annotated[bool, Since(6)] = False
+    """Whether it is a further part of the change before it, with the same serials; see ``with_split_change``."""
 
 
 NO_HISTORY: SharedHistory[Delta] = SharedHistory()
@@ -246,6 +249,8 @@ class Replacement(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     name: Name
     type: int
     rrset: RRset | None
+    index: int = 0
+    """The log index for its name, if that is not the entry's."""
 
 
 def list_replacements(rrsets: Mapping[tuple[Name, int], RRset | None]) -> list[Replacement]:
@@ -280,7 +285,7 @@ def put_all(editor: TreeEditor, replacements: Iterable[Replacement], index: int)
     A name keeps its index if only its signatures change, so that conditional writes still succeed.
     """
     for replacement in replacements:
-        new_index = None if replacement.type in GENERATED_TYPES else index
+        new_index = None if replacement.type in GENERATED_TYPES else replacement.index or index
         editor.put(replacement.name, replacement.type, replacement.rrset, new_index)
 
 
@@ -307,7 +312,8 @@ def zone_at(zone: Zone, index: int) -> Zone:
     if not deltas:
         return zone
     replacements = [Replacement(name, type_, rrset) for (name, type_), rrset in former.items()]
-    return msgspec.structs.replace(with_served_rrsets(zone, replacements), serial=deltas[-1].serial_from)
+    serial = deltas[-1].serial_to if deltas[-1].shares_serial else deltas[-1].serial_from
+    return msgspec.structs.replace(with_served_rrsets(zone, replacements), serial=serial)
 
 
 def new_zone(name: Name, rrsets: Iterable[RRset], index: int, serial: int = 1) -> Zone:
@@ -489,10 +495,35 @@ def next_version(
     The oldest changes beyond the limits are removed.
     """
     delta = Delta(zone.serial, serial, index, tuple(editor.removed), tuple(editor.added), expired)
-    after = with_edits(zone, editor)
+    return _with_delta(zone, with_edits(zone, editor), delta)
+
+
+def with_split_change(before: Zone, after: Zone, indexes: Mapping[Name, int]) -> Zone:
+    """Return the version ``after``, whose one change since ``before`` is now a delta for each name of ``indexes``.
+
+    Each has the log index of its name; those must rise. The first also has the SOA and all other names.
+    """
+    whole = after.history[-1]
+    parts: dict[Name, tuple[list[RRset], list[RRset]]] = {name: ([], []) for name in indexes}
+    first = next(iter(parts.values()))
+    for side, rrsets in enumerate((whole.removed, whole.added)):
+        for rrset in rrsets:
+            parts.get(rrset.name, first)[side].append(rrset)
+    zone = before
+    for name, (removed, added) in parts.items():
+        delta = Delta(
+            before.serial, after.serial, indexes[name], tuple(removed), tuple(added), (), zone is not before
+        )
+        zone = _with_delta(zone, after, delta)
+    return zone
+
+
+def _with_delta(zone: Zone, after: Zone, delta: Delta) -> Zone:
+    """Return the records of ``after`` with the history of ``zone`` and one more change."""
+    serial = delta.serial_to
     size, memory = measure_delta(delta)
     if size > HISTORY_RRSETS_MAX:  # secondaries get the whole zone
-        return msgspec.structs.replace(with_history(after, ()), serial=serial, forgotten_index=index)
+        return msgspec.structs.replace(with_history(after, ()), serial=serial, forgotten_index=delta.index)
 
     # New signatures alone would fill the history: within a year, 4 MB for a zone of ten records. IXFR never sends more
     # than the zone has, so that much is enough. Writes keep the longer history, which watches of busy zones need.

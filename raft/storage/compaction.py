@@ -175,7 +175,8 @@ class Compaction:
         if worker is None:
             if self._is_received:
                 self._start(self._read_received, self._install)
-            elif self._is_due() and not self.is_paused:
+            # A snapshot would hide that its last indexes still wait for their command.
+            elif self._is_due() and not self.is_paused and not self._engine.count_open_spacers():
                 self._begin()
         elif worker.done():
             self._worker = None

@@ -5,9 +5,11 @@ from collections import Counter
 from collections.abc import Callable
 
 from node.cluster.cluster import Machine
+from node.state import joined_writes
+from node.state.changes.audit_log import find_entry
 from node.state.model.command import BadCommand, RequestId, decode
 from node.state.snapshot import digest
-from node.state.state import State
+from node.state.state import Accepted, State
 from node.zone.dnssec.keys import Keyring
 from node.zone.zone import digest_with
 from raft.membership import MEMBERSHIP, Membership, decode_membership, encode_membership
@@ -41,6 +43,8 @@ class ClusterChecker:
         self.effects: dict[tuple[str, int | str], int] = {}
         """Index at which the entry with a request ID changed something."""
         self.repetitions = 0
+        self.joined = Counter[str]()
+        """Writes in joined entries: ``accepted``, ``refused`` and ``repeated``, and those with a ``shared serial``."""
         self.memberships: dict[int, Membership] = {}
         """Applied membership by index."""
         self.allows_divergence = False
@@ -77,12 +81,36 @@ class ClusterChecker:
 
     def _note_effect(self, index: int, command: bytes, before: State, after: State) -> None:
         """A request ID takes effect once."""
+        if parts := joined_writes.split(command):
+            self._note_joined(index, parts, after)
+            return
         request_id = request_id_of(command)
         if request_id is None:
             return
         self.repetitions += self.places[command] > 1
         if after.zones is not before.zones and self.effects.setdefault(request_id, index) != index:
             raise Violation(f"{request_id} has its effect at {self.effects[request_id]} and at {index}")
+
+    def _note_joined(self, index: int, parts: list[bytes], after: State) -> None:
+        """Each write has an index that no other entry has, and an audit entry there exactly if it changed something."""
+        results = self.results[index]
+        assert isinstance(results, tuple), results
+        for own_index, (part, result) in enumerate(zip(parts, results, strict=True), index + 1 - len(parts)):
+            if own_index < index and own_index in self.commands:
+                raise Violation(f"{describe(part)} has the index {own_index} of another entry")
+            is_first = result.index == own_index
+            is_accepted = isinstance(result, Accepted)
+            self.joined["repeated" if not is_first else "accepted" if is_accepted else "refused"] += 1
+            audited = find_entry(after.audit, own_index)
+            if (audited is not None) != (is_first and is_accepted and result.changed):
+                raise Violation(f"{describe(part)} gave {result}, and has the audit entry {audited}")
+            request_id = request_id_of(part)
+            if audited and request_id and self.effects.setdefault(request_id, own_index) != own_index:
+                raise Violation(f"{request_id} has its effect at {self.effects[request_id]} and at {own_index}")
+        deltas = (delta for zone in after.zones.values() for delta in zone.history)
+        self.joined["shared serial"] += sum(
+            delta.shares_serial and delta.index > index - len(parts) for delta in deltas
+        )
 
     def _check_count(self, command: bytes) -> None:
         if self.places[command] > self.tries[command]:

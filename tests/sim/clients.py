@@ -4,6 +4,7 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from node.cluster.proposer import Proposer
 from node.state.model.command import ChangeZone, Entry, RequestId, encode
 from node.state.state import Accepted, Refused
 from raft.future import RaftFuture
@@ -122,7 +123,10 @@ class Clients:
         if write.style == "key":
             request_id = RequestId("user", f"key-{write.number}", b"digest", 0)
             entry = Entry(write.command, 0, "client", f"write {write.number}", request_id)
-        return await process.proposer.propose(entry, TIMEOUT_S)
+        return await self._proposer_of(process).propose(entry, TIMEOUT_S)
+
+    def _proposer_of(self, process: Process) -> Proposer:
+        return process.proposer
 
     def _answered(self, process: Process, write: Write, outcome: Outcome) -> None:
         self._cluster.note("written", write.number, write.asked, outcome)
@@ -218,3 +222,18 @@ class Clients:
                 raise Violation(f"a client of {process.name} waits longer than it allowed")
 
         self._cluster.after(allowed_s, check)
+
+
+class CrowdedClients(Clients):
+    """Clients that act at the same moments and on the same node, so that their writes are joined."""
+
+    def _next(self) -> None:
+        self._cluster.after(self._think_s - self._cluster.now_s % self._think_s + 1e-6, self._act)
+
+    def _running(self) -> Process | None:
+        running = self._cluster.running()
+        turn = int(self._cluster.now_s / self._think_s)
+        return self._cluster.process(running[turn % len(running)]) if running else None
+
+    def _proposer_of(self, process: Process) -> Proposer:
+        return process.joining_proposer

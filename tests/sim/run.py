@@ -1,13 +1,15 @@
 """Run one seed: random faults, then a recovery phase, then the checks."""
 
 import random
+from collections import Counter
 from dataclasses import dataclass
 
-from node.state.model.command import Entry, encode
+from node.state.model.command import Entry, SetFormat, encode
+from raft.formats import FORMAT
 from raft.future import RaftFuture
 from raft.proposal import Committed, Outcome
 from tests.sim.checker import Violation
-from tests.sim.clients import Clients
+from tests.sim.clients import Clients, CrowdedClients
 from tests.sim.faults import FaultInjector, random_conditions
 from tests.sim.linearizable import find_unlinearizable_key
 from tests.sim.operators import Operators
@@ -112,6 +114,38 @@ def run_seed(seed: int, length_s: float = LENGTH_S, *, is_quiet: bool = False) -
             restarts=sum(machine.starts for machine in cluster.machines.values()) - nodes,
             trace=cluster.trace,
         )
+
+
+def run_joined_seed(seed: int, length_s: float) -> tuple[Counter[str], int]:
+    """Simulate faults while writes are joined; return ``ClusterChecker.joined`` and the last term."""
+    rng = random.Random(seed)
+    cluster = SimulatedCluster(
+        rng.getrandbits(64), 3, random_conditions(rng), snapshot_entries=rng.choice((12, 30, 1000))
+    )
+    with cluster.installed():
+        for name in cluster.names:
+            cluster.start(name)
+        while not all(cluster.process(name).machine.state.format == FORMAT for name in cluster.running()):
+            _submit(cluster, rng.choice(cluster.running()), SetFormat(FORMAT))
+            cluster.run_until(cluster.now_s + 0.5)
+        clients = CrowdedClients(cluster, random.Random(rng.random()), count=12, keys=6, think_s=0.05)
+        trouble = FaultInjector(cluster, random.Random(rng.random()), mean_gap_s=rng.choice((0.4, 1.0)))
+        signing = Signing(cluster, random.Random(rng.random()), mean_gap_s=0.3) if seed % 2 else None
+        cluster.run_until(cluster.now_s + length_s)
+        trouble.end()
+        if signing is not None:
+            signing.end()
+        clients.end()
+        term_after_faults = _term(cluster)
+        _recover(cluster, None)
+        _check_result(cluster, clients, trouble.count, term_after_faults)
+        return cluster.checker.joined, _term(cluster)
+
+
+def _submit(cluster: SimulatedCluster, name: str, command: SetFormat) -> None:
+    data = encode(Entry(command, 0))
+    driver = cluster.process(name).driver
+    cluster.in_node(name, lambda: cluster.propose_checked(driver, data, RaftFuture(), 1.0))
 
 
 def _term(cluster: SimulatedCluster) -> int:

@@ -3,12 +3,13 @@
 import os
 import subprocess
 import sys
+from collections import Counter
 from functools import cache
 from pathlib import Path
 
 import pytest
 
-from tests.sim.run import run_seed
+from tests.sim.run import run_joined_seed, run_seed
 
 SEEDS = 20
 GATE_SEEDS = 5
@@ -34,6 +35,14 @@ def test_voters_are_correct_under_random_membership_changes() -> None:
     reports = [run_seed(seed, is_quiet=True) for seed in QUIET_SEEDS]
     assert any(report.overwritten_changes for report in reports)
     assert any(report.refused_replacements for report in reports)
+
+
+@pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 10), marks=pytest.mark.release)])
+def test_joined_writes_are_correct_under_random_faults(seeds: range) -> None:
+    runs = [run_joined_seed(seed, 8.0) for seed in seeds]
+    joined = sum((counts for counts, _ in runs), Counter())
+    assert joined.keys() == {"accepted", "refused", "repeated", "shared serial"}
+    assert max(term for _, term in runs) > 1
 
 
 @pytest.mark.release

@@ -33,21 +33,33 @@ def apply_once(
     state: State, index: int, entry: Entry, first_time: Callable[[State, int, Entry], Applied]
 ) -> Applied:
     """Apply an entry with ``first_time``, unless its request ID was used or may have been."""
+    result = find_earlier_result(state, index, entry)
+    if result is not None:
+        return Applied(with_index(state, index), result, Changed())
+    return with_cached_result(first_time(state, index, entry), entry)
+
+
+def find_earlier_result(state: State, index: int, entry: Entry) -> Result | None:
+    """Return the result of an entry whose request ID was used or may have been; None if the entry is new."""
     request_id = entry.request_id
     if request_id is None:
-        return first_time(state, index, entry)
+        return None
     result = find_result(state, request_id, index)
     # Example: the proposer began at index 90, and the results up to index 100 are gone. Its first attempt may have
     # been applied at 95, so applying this one could repeat the write.
     if result is None and request_id.since < _cache_for(state, request_id).forgotten_index:
-        result = Refused(
+        return Refused(
             index, "stale", "this may be a retry of an earlier request whose result is no longer kept"
         )
-    if result is not None:
-        return Applied(with_index(state, index), result, Changed())
-    applied = first_time(state, index, entry)
+    return result
+
+
+def with_cached_result(applied: Applied, entry: Entry) -> Applied:
+    """Remember the result of a new entry for its retries."""
+    if entry.request_id is None:
+        return applied
     return msgspec.structs.replace(
-        applied, state=_with_result(applied.state, _make_row(request_id, applied.result))
+        applied, state=_with_result(applied.state, _make_row(entry.request_id, applied.result))
     )
 
 

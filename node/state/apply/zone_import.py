@@ -259,7 +259,7 @@ def _with_alias_addresses(draft: Draft, zone: Zone, copy: Zone) -> Zone:
 
 def _deltas_since(zone: Zone, serial: int) -> tuple[Delta, ...] | None:
     for number, delta in enumerate(zone.history):
-        if delta.serial_from == serial:
+        if delta.serial_from == serial and not delta.shares_serial:
             return zone.history[number:]
     return None
 

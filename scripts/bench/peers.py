@@ -20,15 +20,18 @@ from collections.abc import Iterator
 from pathlib import Path
 from statistics import median
 
+import dns.asyncquery
+import dns.message
+
 from raft.storage.compaction import QUIET_S
 from scripts.bench.raft import number_text, show_environment
 from scripts.bench.support import dns_load, dns_servers
 from scripts.bench.support.process_usage import memory_mb, processor_s
-from scripts.bench.support.raft_cluster import BenchmarkCluster
+from scripts.bench.support.raft_cluster import READY_S, BenchmarkCluster
 from scripts.bench.support.raft_etcd import Etcd
 from scripts.bench.support.raft_quorumdns import OursHttp
 
-ROWS = ("updates", "writes", "streams", "idle", "names", "zones")
+ROWS = ("updates", "dnssec", "writes", "streams", "idle", "names", "zones")
 _TITLES = {"bind": "BIND", "nsd": "NSD"}
 _ASK_EVERY_S = 0.005
 
@@ -53,19 +56,33 @@ class Bench:
         return max(min(count, 2), round(count * self._scale))
 
     async def updates(self, home: Path) -> None:
+        await self._compare_updates(home, ((1, 1), (16, 1), (16, 16)), is_signed=False)
+
+    async def dnssec(self, home: Path) -> None:
+        """Both sign the zone as by default: with one key of P-256, and NSEC."""
+        await self._compare_updates(home, ((16, 1),), is_signed=True)
+
+    async def _compare_updates(
+        self, home: Path, loads: tuple[tuple[int, int], ...], *, is_signed: bool
+    ) -> None:
+        """``loads`` has numbers of clients, each with the number of their keys."""
         cores = os.sched_getaffinity(0)
         dns_load.write_zone(home / "zone", 1_000)
         async with OursHttp(home / "ours", 1) as ours:
             await ours.import_zone((home / "zone").read_bytes())
             await ours.lift_write_quota()
-            with _name_server("bind", home, cores) as bind:
+            with _name_server("bind", home, cores, "dnssec-policy default;" * is_signed) as bind:
+                if is_signed:
+                    await ours.sign_zone()
+                    await _until_signed(bind.port)
                 for name, port, pid in self._turns(
                     ("ours", ours.port, ours.pids[0]), ("bind", bind.port, bind.process.pid)
                 ):
-                    for clients in (1, 16):
+                    for clients, keys in loads:
                         before_s = processor_s(pid)
-                        load = dns_load.send_updates(port, clients, self._seconds)
+                        load = dns_load.send_updates(port, clients, self._seconds, keys)
                         row = f"signed updates per second, {_clients(clients)}"
+                        row += f", {keys} keys" * (keys > 1) + ", with DNSSEC" * is_signed
                         self._add_load(row, name, load, processor_s(pid) - before_s)
 
     def _add_load(self, row: str, name: str, load: dns_load.Load, used_s: float) -> None:
@@ -193,6 +210,16 @@ async def _import(ours: OursHttp, home: Path, records: int) -> None:
     await ours.import_zone((home / "zone").read_bytes())
 
 
+async def _until_signed(port: int) -> None:
+    """Wait until a server has signed the last name of the zone."""
+    query = dns.message.make_query(f"ns1.{dns_servers.ORIGIN}", "NSEC", want_dnssec=True)
+    until_s = time.monotonic() + READY_S
+    while len((await dns.asyncquery.udp(query, "127.0.0.1", READY_S, port)).answer) < 2:
+        if time.monotonic() > until_s:
+            raise TimeoutError("the zone is not signed")
+        await asyncio.sleep(0.05)
+
+
 async def _until_idle(cluster: BenchmarkCluster, window_s: float) -> None:
     before_s = -1.0
     while (used_s := processor_s(cluster.pids[0], with_children=False)) - before_s > 0.03 * window_s:
@@ -228,8 +255,8 @@ def _time_answers(ours: OursHttp, over: str, ended: threading.Event) -> str:
 
 
 @contextlib.contextmanager
-def _name_server(name: str, home: Path, cores: set[int]) -> Iterator[dns_servers.Server]:
-    server = dns_servers.start(name, home / "zone", home / name, len(cores), cores)
+def _name_server(name: str, home: Path, cores: set[int], more: str = "") -> Iterator[dns_servers.Server]:
+    server = dns_servers.start(name, home / "zone", home / name, len(cores), cores, more)
     try:
         yield server
     finally:

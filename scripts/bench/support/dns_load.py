@@ -15,7 +15,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from scripts.bench.support.dns_servers import ORIGIN, UPDATE_SECRET
+from scripts.bench.support.dns_servers import ORIGIN, UPDATE_KEYS, UPDATE_SECRET
 
 _update_numbers = itertools.count()
 _SOCKETS = 8
@@ -127,8 +127,8 @@ def _quantiles(times: list[float]) -> tuple[float, float]:
     return times[len(times) // 2], times[len(times) * 99 // 100]
 
 
-def send_updates(port: int, clients: int, seconds: float) -> Load:
-    """Let each client add one name after the other, by signed updates over UDP."""
+def send_updates(port: int, clients: int, seconds: float, keys: int = 1) -> Load:
+    """Let each client add one name after the other, by signed updates over UDP. The keys take turns."""
     sent_s: dict[bytes, float] = {}
     times: list[float] = []
     with _client(port) as client:
@@ -136,7 +136,8 @@ def send_updates(port: int, clients: int, seconds: float) -> Load:
         began_s = time.perf_counter()
         while sent_s or not times or time.perf_counter() < began_s + seconds:
             while len(sent_s) < clients and (not sent_s or time.perf_counter() < began_s + seconds):
-                packet = _signed_update(next(_update_numbers))
+                number = next(_update_numbers)
+                packet = _signed_update(number, UPDATE_KEYS[number % keys])
                 sent_s[packet[:2]] = time.perf_counter()
                 client.send(packet)
             answer = client.recv(4096)
@@ -146,12 +147,12 @@ def send_updates(port: int, clients: int, seconds: float) -> Load:
     return Load(len(times) / (time.perf_counter() - began_s), 0, *_quantiles(times))
 
 
-def _signed_update(number: int) -> bytes:
+def _signed_update(number: int, key_name: str) -> bytes:
     """Return an update with TSIG (RFC 8945 section 4.3); a library would need longer than the servers."""
     head = struct.pack("!5H", number & 0xFFFF, 5 << 11, 1, 0, 1)
     body = b"\x05bench\x07example\x00\x00\x06\x00\x01\x09u%08d\xc0\x0c" % number
     body += struct.pack("!HHIHI", 1, 1, 300, 4, number)
-    key = b"\x05bench\x00"
+    key = bytes((len(key_name),)) + key_name.encode() + b"\x00"
     fields = b"\x0bhmac-sha256\x00" + struct.pack("!HIH", 0, int(time.time()), 300)
     signed = head + bytes(2) + body + key + struct.pack("!HI", 255, 0) + fields + bytes(4)
     mac = hmac.digest(base64.b64decode(UPDATE_SECRET), signed, "sha256")

@@ -20,7 +20,8 @@ from scripts.build_native import build
 ORIGIN = "bench.example."
 QUERY = b"\x00\x01\x00\x00\x00\x01" + bytes(6) + b"\x02h1\x05bench\x07example\x00\x00\x01\x00\x01"
 UPDATE_SECRET = "YSBzZWNyZXQgb2YgdGhlIGJlbmNobWFyaywgZm9yIGxvb3BiYWNr"
-"""The secret of the TSIG key "bench"."""
+"""The secret of all ``UPDATE_KEYS``."""
+UPDATE_KEYS = ("bench", *(f"bench{number}" for number in range(2, 17)))
 
 OURS = """
 import asyncio, signal, sys
@@ -95,8 +96,8 @@ recursion no; notify no; dnssec-validation no; tcp-clients 1000;
 }};
 tls own {{ cert-file "{home}/cert.pem"; key-file "{home}/key.pem"; }};
 controls {{ }};
-key bench {{ algorithm hmac-sha256; secret "{secret}"; }};
-zone "{origin}" {{ type primary; file "{zone}"; allow-update {{ key bench; }}; }};
+{keys}
+zone "{origin}" {{ type primary; file "{zone}"; allow-update {{ {updaters} }}; {more} }};
 """
 NSD = """server:
   ip-address: 127.0.0.1@{port}
@@ -198,7 +199,10 @@ def installed() -> list[str]:
 
 
 def start(name: str, zone_file: Path, home: Path, workers: int, cores: set[int], more: str = "") -> Server:
-    """Start a server on loopback, on these cores, and wait until it answers. ``more`` configures knot or gdnsd."""
+    """Start a server on loopback, on these cores, and wait until it answers.
+
+    ``more`` configures knot, gdnsd, or the zone of BIND.
+    """
     home.mkdir(parents=True)
     port, tls_port = free_ports(2)
     write_certificate(home)
@@ -209,7 +213,6 @@ def start(name: str, zone_file: Path, home: Path, workers: int, cores: set[int],
         "zone": zone_file,
         "origin": ORIGIN,
         "workers": workers,
-        "secret": UPDATE_SECRET,
     }
     config = home / "config"
     if name == "ours":
@@ -224,7 +227,11 @@ def start(name: str, zone_file: Path, home: Path, workers: int, cores: set[int],
             str(workers),
         ]
     elif name == "bind":
-        config.write_text(BIND.format(**values))
+        keys = "\n".join(
+            f'key {key} {{ algorithm hmac-sha256; secret "{UPDATE_SECRET}"; }};' for key in UPDATE_KEYS
+        )
+        updaters = " ".join(f"key {key};" for key in UPDATE_KEYS)
+        config.write_text(BIND.format(**values, keys=keys, updaters=updaters, more=more))
         words = [_program("named"), "-g", "-c", str(config), "-n", str(workers)]
     elif name == "knot":
         config.write_text(more + KNOT.format(**values))

@@ -13,7 +13,13 @@ from pathlib import Path
 from typing import Any
 
 from scripts.bench.support import http_client
-from scripts.bench.support.dns_servers import UPDATE_SECRET, await_answer, stay_on, write_certificate
+from scripts.bench.support.dns_servers import (
+    UPDATE_KEYS,
+    UPDATE_SECRET,
+    await_answer,
+    stay_on,
+    write_certificate,
+)
 from scripts.bench.support.raft_cluster import NODES, READY_S, BenchmarkCluster, Load, free_ports, http_loop
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -29,14 +35,18 @@ data_dir = "{folder}/{{node}}"
 listen = ["{{address}}:{dns_port}"]
 tls_listen = ["{{address}}:{tls_port}"]
 tls = {{ cert = "{folder}/cert.pem", key = "file:{folder}/key.pem" }}
-[[tsig]]
-name   = "bench"
-secret = "file:{folder}/secret"
-grant  = ["**.bench.example A"]
+[encryption]
+secret = "file:{folder}/encryption-secret"
+{keys}
 [[zones]]
 name        = "bench.example"
 nameservers = ["ns1.bench.example"]
 records     = "ns1 300 A 127.0.0.1"
+"""
+KEY = """[[tsig]]
+name   = "{name}"
+secret = "file:{folder}/secret"
+grant  = ["**.bench.example A"]
 """
 
 
@@ -153,7 +163,8 @@ class OursHttp(BenchmarkCluster):
     async def start(self) -> None:
         """Write their configuration and start them."""
         self._folder.mkdir(parents=True)
-        for name, secret in (("secret", UPDATE_SECRET), ("cluster-secret", secrets.token_hex(32))):
+        files = {name: secrets.token_hex(32) for name in ("cluster-secret", "encryption-secret")}
+        for name, secret in (files | {"secret": UPDATE_SECRET}).items():
             (self._folder / name).write_text(secret)
             (self._folder / name).chmod(0o600)
         write_certificate(self._folder)
@@ -161,6 +172,7 @@ class OursHttp(BenchmarkCluster):
         text = CONFIG.format(
             folder=self._folder,
             nodes=nodes,
+            keys="".join(KEY.format(name=name, folder=self._folder) for name in UPDATE_KEYS),
             dns_port=self.port,
             tls_port=self.tls_port,
             dns_keys=self._dns_keys,
@@ -180,11 +192,23 @@ class OursHttp(BenchmarkCluster):
             await client.request("PUT", "/v1/zones/bench.example/file", file, "text/dns")
 
     async def lift_write_quota(self) -> None:
-        """Let the TSIG key send any number of updates per second. A version without quotas needs nothing."""
+        """Let the TSIG keys send any number of updates per second. A version without quotas needs nothing."""
         if await self._get(0, "/v1/quotas") is None:
             return
         with contextlib.closing(http_client.HttpConnection(address_of(0), self.api_port)) as client:
-            await client.request("PUT", "/v1/quotas/clients/tsig:bench", b'{"writes_per_s": 1000000}')
+            for key in UPDATE_KEYS:
+                await client.request("PUT", f"/v1/quotas/clients/tsig:{key}", b'{"writes_per_s": 1000000}')
+
+    async def sign_zone(self) -> None:
+        """Sign the zone with one key of P-256 and NSEC, and wait until all of its names are signed."""
+        path = "/v1/zones/bench.example/dnssec"
+        with contextlib.closing(http_client.HttpConnection(address_of(0), self.api_port)) as client:
+            await client.request("PUT", path, b"{}")
+            until_s = time.monotonic() + READY_S
+            while json.loads(await client.request("GET", path, b""))["progress"] is not None:
+                if time.monotonic() > until_s:
+                    raise TimeoutError("the zone is not signed")
+                await asyncio.sleep(0.05)
 
     async def add_zones(self, numbers: range) -> None:
         """Create empty zones, one after the other."""

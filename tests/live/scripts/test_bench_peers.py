@@ -26,10 +26,10 @@ def test_rows_have_their_figures(tmp_path: Path) -> None:
         "--scale=0.001",
         f"--folder={tmp_path}",
     ]
-    words += ["--rows", "updates", "writes", "names"]  # the others use the same parts
+    words += ["--rows", "updates", "dnssec", "writes", "names"]  # the others use the same parts
     done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, timeout=300, check=False)
     assert done.returncode == 0, done.stderr[-3000:]
-    assert [done.stdout.count(f"| {name}: ") for name in ("BIND", "etcd")] == [5, 3]
+    assert [done.stdout.count(f"| {name}: ") for name in ("BIND", "etcd")] == [7, 3]
     assert done.stdout.count(" MB |") == 3
     assert done.stdout.count(" ms |\n") == 3
     assert not list(tmp_path.iterdir())

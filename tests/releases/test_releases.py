@@ -60,7 +60,7 @@ def apply_as_recorded(state: State, record: bytes, expected: str, place: str) ->
     applied = apply_record(state, record)
     actual = describe(record, applied)
     if actual != expected:
-        is_command = record.startswith(REGULAR) and "unreadable" not in actual
+        is_command = record.startswith(REGULAR) and actual.split()[1] not in ("unreadable", "joined")
         text = DIFFERENCE.format(
             place=place,
             expected=expected,

@@ -21,7 +21,7 @@ from pathlib import Path
 import msgspec
 
 from node.cluster.cluster import Machine
-from node.state import machine, snapshot
+from node.state import joined_writes, snapshot
 from node.state.apply.members import ClusterNode, change_members
 from node.state.model.command import BadCommand, decode
 from node.state.model.command_types import Delete, Put
@@ -44,7 +44,8 @@ def apply_record(state: State, record: bytes) -> Applied:
     """Apply the next entry as a journal has it: a command or a membership, after one byte that says which."""
     index = state.index + 1
     if record.startswith(REGULAR):
-        return machine.apply(state, index, record[1:], keyring=KEYRING)
+        spacers = len(joined_writes.split(record[1:])[1:])
+        return joined_writes.apply(state, index + spacers, record[1:], keyring=KEYRING)
     membership = decode_membership(record)
     nodes = tuple(ClusterNode(member.name, member.address, member.role) for member in membership.members)
     return change_members(state, index, nodes, membership.note, membership.at_ms, KEYRING)
@@ -54,6 +55,8 @@ def command_name(record: bytes) -> str:
     """Return a word such as ``change-zone`` or ``put:token``."""
     if record.startswith(MEMBERSHIP):
         return "membership"
+    if joined_writes.split(record[1:]):
+        return "joined"
     try:
         command = decode(record[1:]).command
     except BadCommand:

@@ -13,8 +13,10 @@ from node.health.service import ServiceDefaults
 from node.health.verdict import Rule
 from node.imports.zone_backup import extract_zone
 from node.imports.zone_restore import ZoneRestore
+from node.state import joined_writes
 from node.state.all_kinds import KINDS
 from node.state.apply.members import MemberNote, encode_note
+from node.state.apply.push_targets import TARGET
 from node.state.apply.quotas import QUOTA
 from node.state.apply.restore import pieces_for_log
 from node.state.apply.secondary_zones import SECONDARY_ZONE
@@ -147,6 +149,11 @@ class Recorder:
         """Add a branch for each command, which first applies those in ``after``. The State stays as it is."""
         before = tuple(map(self._record, after))
         self.branches += (Branch(self.state.index, (*before, self._record(command))) for command in commands)
+
+    def try_joined(self, *commands: Command) -> None:
+        """Add a branch with one entry that joins these commands."""
+        data = joined_writes.join([self._record(command)[1:] for command in commands])
+        self.branches.append(Branch(self.state.index, (REGULAR + data,)))
 
     def require(self, *commands: Command) -> None:
         """Apply commands without which the rest of a history would only record refusals."""
@@ -326,6 +333,39 @@ def record_signed_elsewhere() -> Recorder:
         zone = signer.state.zones[ZONE]
         staged = StageImport("one", ZONE, 0, tuple(map(PutRRset, zone.iter_rrsets())), create=SETTINGS)
         log.try_each(sign, after=[staged, CommitImport(ZONE, "one", 1, zone.serial)])
+    return log
+
+
+def record_joined() -> Recorder:
+    """Record writes that share a version, and each reason to apply them one by one."""
+
+    def put(label: str, type_: str = "A", text: str = "192.0.2.1", **fields: Any) -> ChangeZone:
+        return ChangeZone(ZONE, (PutRRset(rrset(label, type_, text)),), **fields)
+
+    log = Recorder()
+    log.require(Seed(_MEMBERS, (PutZone(ZONE, SETTINGS),)), put("old"), put("same"), put("target"))
+    log.take_snapshot()
+    companions = (
+        put("old", text="192.0.2.2"),
+        put("same"),
+        put("a", text="192.0.2.2"),
+        put("c", if_index=1),
+        put("c", if_serial=4),
+        put("ns1"),
+        put("target", text="192.0.2.2"),
+        put("sub", "NS", "ns.example.net."),
+    )
+    for step in (
+        TARGET.put(Target("t1", "rfc2136", "192.0.2.53:53", zones=(ZONE,), records="all")),
+        put_alias(from_text("alias", ZONE), ZONE, "target.example.org"),
+        SignZone(ZONE, KEYRING.new_key(ZONE), log.now_ms // 1000),
+        QUOTA.put(Quota("zone", "example.org", (("records", 10),))),
+    ):
+        log.require(step)
+        for companion in companions:
+            log.try_joined(put("a"), companion, put("b"))
+    for count in (1, joined_writes.WRITES_MAX, joined_writes.WRITES_MAX + 1):
+        log.try_joined(*(put(f"n{number}") for number in range(count)))
     return log
 
 

@@ -23,6 +23,7 @@ from typing import Any
 
 import msgspec
 
+from node.state import joined_writes
 from node.state.model.command import BadCommand, BatchCommand, Entry, SetFormat, decode, encode
 from node.state.state import Accepted, Applied, State
 from node.util.fields import Spec, keys_of
@@ -260,7 +261,7 @@ class _Search:
                 self._note_values(entry)
             for branch, state in iter_branch_states(log.branches, log.states):
                 *before, record = branch.records
-                if len(record) <= 20_000:
+                if len(record) <= 20_000 and not joined_writes.split(record[1:]):
                     self._run(_Case(name, branch.index, tuple(before), state, decode(record[1:])), is_new=False)
 
     def replay_tree(self, tree: Tree) -> None:

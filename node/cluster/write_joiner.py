@@ -1,4 +1,4 @@
-"""Packs concurrent writes to one zone into one log entry; see ``node.state.joined_writes``.
+"""Packs concurrent writes into one log entry; see ``node.state.joined_writes``.
 
 This is the last step before Raft. Each write has passed its own checks and queue, and is retried by itself.
 """
@@ -13,7 +13,6 @@ from node.cluster.proposal_batch import ProposalBatch
 from node.cluster.write_queue import QUICK_BYTES_MAX
 from node.state import joined_writes
 from node.util import format_rules
-from node.zone.name import Name
 from raft.proposal import Committed, Outcome
 
 Submit = Callable[[bytes, float, int, "asyncio.Future[Outcome]"], None]
@@ -57,14 +56,11 @@ class WriteJoiner:
 
     def _iter_groups(self, tries: list[_Try]) -> Iterator[tuple[_Try, ...]]:
         may_join = len(tries) > 1 and format_rules.joins_writes(self._format())
-        for zone, of_zone in groupby(tries, self._find_zone if may_join else lambda _: None):
-            yield from batched(of_zone, 1 if zone is None else joined_writes.WRITES_MAX, strict=False)
+        for is_plain, alike in groupby(tries, lambda write: may_join and self._is_small_and_plain(write.data)):
+            yield from batched(alike, joined_writes.WRITES_MAX if is_plain else 1, strict=False)
 
-    def _find_zone(self, write: _Try) -> Name | None:
-        """Return the zone of a small, plain write. Zones share no entry, so that a fault in one stays there."""
-        is_small = len(write.data) <= QUICK_BYTES_MAX
-        plain = joined_writes.read_plain_write(write.data, self._format()) if is_small else None
-        return None if plain is None else plain.command.zone
+    def _is_small_and_plain(self, data: bytes) -> bool:
+        return len(data) <= QUICK_BYTES_MAX and joined_writes.read_plain_write(data, self._format()) is not None
 
 
 def _share_outcome(group: tuple[_Try, ...], done: "asyncio.Future[Outcome]") -> None:

@@ -3,11 +3,12 @@
 The entry is a list of ordinary entries. Raft has reserved the indexes before its own, so three writes in the entry 12
 are applied at 10, 11 and 12. Each has its own result, request ID, event, audit entry and delta.
 
-Plain writes to different names cannot affect each other, so the new version is built, signed and checked only once.
+Plain writes to different names cannot affect each other, so each zone is changed, signed and checked only once.
 If that does more than change these names, it is dropped, and the writes are applied one by one as usual.
 """
 
 from collections.abc import Iterator
+from dataclasses import dataclass
 from itertools import chain
 from typing import Final, NamedTuple
 
@@ -27,8 +28,8 @@ from node.util import format_rules
 from node.zone.budget import ADMIN_STEPS_MAX, CHECKPOINT_STEPS, Budget
 from node.zone.dnssec.keys import NO_KEYRING, Keyring
 from node.zone.name import Name
-from node.zone.rrset import AAAA, CNAME, GENERATED_TYPES, MX, PTR, SRV, TXT, A
-from node.zone.zone import Replacement, Zone, with_split_change
+from node.zone.rrset import AAAA, ANY, CNAME, GENERATED_TYPES, MX, PTR, SRV, TXT, A
+from node.zone.zone import Replacement, with_split_change
 from raft.formats import FORMAT
 
 WRITES_MAX: Final = 24
@@ -42,11 +43,22 @@ _decode_parts = msgspec.msgpack.Decoder(list[bytes]).decode
 
 
 class PlainWrite(NamedTuple):
-    """An entry that changes one name, and has conditions only about that name."""
+    """An entry that changes common types at one name, and has conditions only about that name."""
 
     entry: Entry
     command: ChangeZone
     name: Name
+
+
+@dataclass(slots=True)
+class _Plan:
+    """A write that has been checked against the State before all of them."""
+
+    write: PlainWrite
+    draft: Draft
+    replacements: list[Replacement]
+    refusal: Refused | None = None
+    has_changed: bool = False
 
 
 class _OneByOne(Exception):
@@ -87,9 +99,10 @@ def read_plain_write(data: bytes, format_: int) -> PlainWrite | None:
         accept_loss=command.accept_loss,
         is_limited=command.is_limited,
     )
-    names = {
-        change.name if isinstance(change, DeleteRRset) else change.rrset.name for change in command.changes
-    }
+    places = [change if isinstance(change, DeleteRRset) else change.rrset for change in command.changes]
+    if any(place.type not in _PLAIN_TYPES and place.type != ANY for place in places):
+        return None
+    names = {place.name for place in places}
     for prerequisite in command.prerequisites:
         if prerequisite.kind.startswith("directory"):
             return None
@@ -128,7 +141,7 @@ def apply(
 
 
 def _iter_runs(writes: list[PlainWrite | None]) -> Iterator[list[PlainWrite]]:
-    """Yield consecutive writes to one zone with different names and request IDs; an empty list for each other entry."""
+    """Yield consecutive writes with different names and request IDs; an empty list for each other entry."""
     run: list[PlainWrite] = []
     taken: set[object] = set()
     for write in writes:
@@ -136,7 +149,7 @@ def _iter_runs(writes: list[PlainWrite | None]) -> Iterator[list[PlainWrite]]:
         if write is not None:
             request_id = write.entry.request_id
             keys = {write.name} if request_id is None else {write.name, (request_id.client, request_id.key)}
-        if run and (write is None or write.command.zone != run[0].command.zone or not taken.isdisjoint(keys)):
+        if run and (write is None or not taken.isdisjoint(keys)):
             yield run
             run = []
             taken = set()
@@ -152,104 +165,117 @@ def _iter_runs(writes: list[PlainWrite | None]) -> Iterator[list[PlainWrite]]:
 def _apply_together(
     state: State, first_index: int, writes: list[PlainWrite], keyring: Keyring
 ) -> list[Applied]:
-    """Apply writes with one version of their zone, and the work of as many quick entries. Raises ``_OneByOne``."""
-    zone = state.zones.get(writes[0].command.zone) if len(writes) > 1 else None
-    if zone is None or state.restoring is not None:
-        raise _OneByOne
-    if is_read_only(state, zone) or (zone.name, "leases") in state.usage:
+    """Apply writes with one version of each zone, and the work of as many quick entries. Raises ``_OneByOne``."""
+    by_zone: dict[Name, list[_Plan]] = {write.command.zone: [] for write in writes}
+    if len(by_zone) == len(writes) or not all(_may_share_version(state, apex) for apex in by_zone):
         raise _OneByOne
 
     def limit_steps() -> None:
         if budget.steps > len(writes) * CHECKPOINT_STEPS:
             raise _OneByOne
 
-    drafts = {
-        write.name: Draft(state, index, write.entry, keyring) for index, write in enumerate(writes, first_index)
-    }
     budget = Budget(ADMIN_STEPS_MAX, is_enforced=False, checkpoint=limit_steps)
     with budget:
-        plans = [_plan(drafts[write.name], zone, write) for write in writes]
-        replacements = [change for plan in plans if not isinstance(plan, Refused) for change in plan]
-        changes = tuple(chain.from_iterable(write.command.changes for write in writes))
-        # No name server is touched, so ``accept_loss`` only saves a second search for them.
-        command = ChangeZone(zone.name, changes, accept_loss=True)
-        entry = Entry(command, writes[-1].entry.at_ms, writable_zones=(zone.name,), has_small_budget=True)
-        shared = Draft(state, first_index + len(writes) - 1, entry, keyring)
-        changed = _put_version(shared, zone, replacements)
-        outcomes = list(_finish_each(shared, zone, drafts, plans))
+        plans = [
+            _plan(Draft(state, index, write.entry, keyring), write)
+            for index, write in enumerate(writes, first_index)
+        ]
+        for plan in plans:
+            by_zone[plan.write.command.zone].append(plan)
+        changes = []
+        for of_zone in by_zone.values():
+            state, changed = _put_version(state, of_zone, keyring)
+            changes.append(changed)
+        outcomes = list(_finish_each(state, plans))
     limit_steps()  # only the sum is the same on all nodes, not the places of the checkpoints
-    whole = merge_changes([outcomes[-1].changed, changed])
+    whole = merge_changes([outcomes[-1].changed, *changes])
     return [*outcomes[:-1], replace(outcomes[-1], changed=whole, steps=budget.steps)]
 
 
-def _plan(draft: Draft, zone: Zone, write: PlainWrite) -> list[Replacement] | Refused:
+def _may_share_version(state: State, apex: Name) -> bool:
+    zone = state.zones.get(apex)
+    if zone is None or state.restoring is not None:
+        return False
+    return not is_read_only(state, zone) and (apex, "leases") not in state.usage
+
+
+def _plan(draft: Draft, write: PlainWrite) -> _Plan:
     """Return what a write would change, or its refusal. The other writes leave its name alone, so this is final."""
+    zone = draft.base.zones[write.command.zone]
     is_repeated = deduplication.find_earlier_result(draft.base, draft.index, write.entry) is not None
     if is_repeated or write.name in zone.hint_followers or machine.bad_name(write.command) is not None:
         raise _OneByOne
     overlay = zones.apply_changes(draft, zone, write.command)
     if isinstance(overlay, Refused):
-        return overlay
+        return _Plan(write, draft, [], overlay)
     # The deletion of a whole name includes its signatures.
     if not _PLAIN_TYPES.issuperset([type_ for _, type_ in overlay if type_ not in GENERATED_TYPES]):
         raise _OneByOne
-    return [Replacement(name, type_, rrset, draft.index) for (name, type_), rrset in overlay.items()]
+    return _Plan(write, draft, [Replacement(*key, rrset, draft.index) for key, rrset in overlay.items()])
 
 
-def _put_version(draft: Draft, zone: Zone, replacements: list[Replacement]) -> Changed:
-    """Put the zone's next version into the draft, if anything differs.
+def _put_version(state: State, plans: list[_Plan], keyring: Keyring) -> tuple[State, Changed]:
+    """Put the next version of one zone into the State, if anything differs, and set ``has_changed`` of its plans.
 
     Raises ``_OneByOne`` if that has any other effect, or is refused.
     """
+    last = plans[-1]
+    zone = state.zones[last.write.command.zone]
+    changes = tuple(chain.from_iterable(plan.write.command.changes for plan in plans))
+    # No name server may be touched, so ``accept_loss`` only saves a second search for them.
+    command = ChangeZone(zone.name, changes, accept_loss=True)
+    entry = Entry(command, last.write.entry.at_ms, writable_zones=(zone.name,), has_small_budget=True)
+    draft = Draft(state, last.draft.index, entry, keyring)
+    replacements = [replacement for plan in plans for replacement in plan.replacements]
     after = draft.next_version(zone, replacements, draft.next_serial(zone))
     if after is zone and not draft.is_refused:
-        return Changed()
+        return state, Changed()
     if after is zone or not after.history:
         raise _OneByOne
-    delta = after.history[-1]
-    rrsets = delta.removed + delta.added
+
+    rrsets = after.history[-1].removed + after.history[-1].added
     edited = {rrset.name for rrset in rrsets if rrset.type in _PLAIN_TYPES}
-    indexes = {change.name: change.index for change in replacements if change.name in edited}
+    for plan in plans:
+        plan.has_changed = plan.write.name in edited
+    indexes = {plan.write.name: plan.draft.index for plan in plans if plan.has_changed}
     if not indexes:
         raise _OneByOne
-    draft.index = max(
-        indexes.values()
-    )  # push targets compare the index of a removed record with that of the history
+    # Push targets compare the index of a removed record with that of the zone's history.
+    draft.index = max(indexes.values())
     draft.put_zone(with_split_change(zone, after, indexes), indexes)
+    _require_no_other_effect(draft, zone.name)
+    names = tuple(dict.fromkeys([(zone.name, rrset.name) for rrset in rrsets]))
+    return draft.state, Changed(names=names, digests=((zone.name, after.digest - zone.digest),))
 
+
+def _require_no_other_effect(draft: Draft, apex: Name) -> None:
     # One write must not make up for another one that a quota or a name server's protection would refuse.
-    usage = quotas.zone_usage(draft.state, zone.name)
-    if find_touched_servers(draft) or quotas.find_excess(
-        draft.state, zone.name, dict.fromkeys(usage, 0), usage
-    ):
+    usage = quotas.zone_usage(draft.state, apex)
+    if find_touched_servers(draft) or quotas.find_excess(draft.state, apex, dict.fromkeys(usage, 0), usage):
         raise _OneByOne
     if any(step(draft) for step in machine.AFTER_COMMAND) or draft.is_refused or draft.event_count:
         raise _OneByOne
     base = draft.base
     if replace(draft.state, zones=base.zones, deliveries=base.deliveries) != base:
         raise _OneByOne
-    names = tuple(dict.fromkeys([(zone.name, rrset.name) for rrset in rrsets]))
-    return Changed(names=names, digests=((zone.name, after.digest - zone.digest),))
 
 
-def _finish_each(
-    shared: Draft, before: Zone, drafts: dict[Name, Draft], plans: list[list[Replacement] | Refused]
-) -> Iterator[Applied]:
-    """Add the event, the audit entry and the cached result of each write to the State that has the new version."""
-    state = shared.state
-    after = state.zones[before.name]
-    edited = shared.changed_zones.get(before.name) or ()
-    serial = before.serial
-    for (name, draft), plan in zip(drafts.items(), plans, strict=True):
-        if isinstance(plan, Refused):
-            applied = Applied(with_index(state, draft.index), plan, Changed())
-        elif name not in edited:
-            applied = Applied(with_index(state, draft.index), Accepted(draft.index, False, serial), Changed())
-        else:
-            serial = after.serial
+def _finish_each(state: State, plans: list[_Plan]) -> Iterator[Applied]:
+    """Add the event, the audit entry and the cached result of each write to the State that has the new versions."""
+    serials: dict[Name, int] = {}
+    for plan in plans:
+        draft = plan.draft
+        apex = plan.write.command.zone
+        if plan.has_changed:
+            zone = state.zones[apex]
+            serials[apex] = zone.serial
             draft.state = state
-            draft.adopt_change(after, name)
-            applied = finish_with_audit(draft, Accepted(draft.index, True, serial))
+            draft.adopt_change(zone, plan.write.name)
+            applied = finish_with_audit(draft, Accepted(draft.index, True, zone.serial))
+        else:
+            serial = serials.get(apex, draft.base.zones[apex].serial)
+            result = plan.refusal or Accepted(draft.index, False, serial)
+            applied = Applied(with_index(state, draft.index), result, Changed())
         applied = deduplication.with_cached_result(applied, draft.entry)
         state = applied.state
         yield applied

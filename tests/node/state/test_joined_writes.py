@@ -13,17 +13,18 @@ from node.dns.transfer import changes_since, ixfr
 from node.state import joined_writes, machine, snapshot
 from node.state.apply.push_targets import TARGET
 from node.state.apply.quotas import QUOTA
-from node.state.model.command import ChangeZone, Command, Entry, PutService, RequestId, encode
+from node.state.model.command import ChangeZone, Command, Entry, PutService, PutZone, RequestId, encode
 from node.state.model.command_types import AddRdatas, DeleteRRset, Prerequisite, PutRRset, SignZone, Target
 from node.state.model.quota_types import Quota
 from node.state.state import Accepted, Applied, Refused, State
-from node.zone.name import from_text
+from node.zone.name import Name, from_text
 from node.zone.rrset import ANY, GENERATED_TYPES, SOA, A
 from node.zone.zone import Zone, deltas_since, digest_with, zone_at
 from tests.support.state.hosts import put_alias
-from tests.support.state.machine import ZONE, rrset, service
+from tests.support.state.machine import SETTINGS, ZONE, rrset, service
 from tests.support.state.signing import KEY, KEYRING, TIME_S, SigningCluster, findings
 
+REVERSE = from_text("2.0.192.in-addr.arpa")
 LABELS = (*"abcdefghijkl", "x.a", "y.x.a", "*", "*.b", "www", "ns1", "target")
 
 
@@ -33,7 +34,7 @@ def put(label: str, address: str = "192.0.2.1", **fields: Any) -> ChangeZone:
 
 def start(*commands: Command) -> State:
     cluster = SigningCluster()
-    for command in (put("ns1"), put("target"), *commands):
+    for command in (PutZone(REVERSE, SETTINGS), put("ns1"), put("target"), *commands):
         assert isinstance(cluster.do(command).result, Accepted)
     return cluster.state
 
@@ -62,6 +63,9 @@ def random_entry(rng: random.Random, state: State) -> bytes:
         ChangeZone(ZONE, (PutRRset(rrset("sub", "NS", "ns.example.net.")),)),
     )
     [command] = rng.choices(commands, (9, 3, 3, 3, 2, 3, 3, 1))
+    if rng.random() < 0.3:
+        pointer = rrset(f"{rng.randint(1, 9)}.2.0.192.in-addr.arpa.", "PTR", label.replace("*", "any"))
+        command = ChangeZone(REVERSE, (PutRRset(pointer),))
     actor = rng.choice(("admin", "tsig:a", "tsig:b"))
     key = rng.randrange(400)
     request_id = rng.choice((RequestId("node", key, b"", 0), RequestId(actor, f"key{key}", b"digest", 0)))
@@ -74,17 +78,24 @@ def without_serials(values: Any) -> Any:
 
 def describe(state: State) -> dict[str, Any]:
     """Return all that writes change, without serials and signatures."""
-    zone = state.zones[ZONE]
+    zones = (state.zones[ZONE], state.zones[REVERSE])
 
     def own(rrsets: Any) -> list[Any]:
         return [each for each in rrsets if each.type != SOA and each.type not in GENERATED_TYPES]
 
-    nodes = {name: (own(node.rrsets), node.index) for name, node in zone.nodes.items() if own(node.rrsets)}
+    nodes = {
+        name: (own(node.rrsets), node.index)
+        for zone in zones
+        for name, node in zone.nodes.items()
+        if own(node.rrsets)
+    }
     audit = [state.audit.entries[number] for number in sorted(state.audit.entries)]
     return {
         "index": state.index,
         "nodes": nodes,
-        "history": [(delta.index, own(delta.removed), own(delta.added)) for delta in zone.history],
+        "history": [
+            (delta.index, own(delta.removed), own(delta.added)) for zone in zones for delta in zone.history
+        ],
         "events": without_serials(state.events[number] for number in sorted(state.events)),
         "audit": [
             replace(entry, events=without_serials(entry.events), request=without_serials([entry.request]))
@@ -129,22 +140,33 @@ def test_effects_are_those_of_single_writes(setup: str) -> None:
                 replace(alone.result, serial=result.serial) if type(result) is Accepted else alone.result
             )
         assert describe(joined) == describe(single)
-        check_version(before, applied)
+        check_version(before, applied, ZONE)
+        check_version(before, applied, REVERSE)
     assert joined.zones[ZONE].serial < single.zones[ZONE].serial - 5
     assert snapshot.digest(snapshot.load(snapshot.dump(joined))) == snapshot.digest(joined)
     if ZONE in joined.signing:
         assert findings(joined.zones[ZONE]) == []
 
 
-def check_version(before: State, applied: Applied) -> None:
+def check_version(before: State, applied: Applied, apex: Name) -> None:
     """Those who follow a zone by its history or by ``Changed`` get the whole difference."""
-    old = before.zones[ZONE]
-    new = applied.state.zones[ZONE]
+    old = before.zones[apex]
+    new = applied.state.zones[apex]
     assert new.digest == digest_with(0, new.iter_rrsets())
     assert deltas_since(new, before.index, old.digest) == list(changes_since(new, old.serial) or ())
-    assert (old.digest + sum(digest for _, digest in applied.changed.digests) - new.digest) % 2**128 == 0
+    added = sum(digest for zone, digest in applied.changed.digests if zone == apex)
+    assert (old.digest + added - new.digest) % 2**128 == 0
     differing = {each.name for each in set(old.iter_rrsets()) ^ set(new.iter_rrsets())}
     assert differing <= {name for _, name in applied.changed.names}
+
+
+def test_writes_to_two_zones_in_turn_share_a_serial_in_each() -> None:
+    """A DHCP server writes the address and the pointer of each lease."""
+    pointers = [
+        ChangeZone(REVERSE, (PutRRset(rrset(f"{n}.2.0.192.in-addr.arpa.", "PTR", "a")),)) for n in (1, 2)
+    ]
+    results = apply_joined(start(), encode_all(put("a"), pointers[0], put("b"), pointers[1])).joined_results
+    assert [result.serial for result in results] == [4, 2, 4, 2]
 
 
 def test_writes_share_a_serial_beside_a_refused_one() -> None:

@@ -343,11 +343,18 @@ def record_joined() -> Recorder:
         return ChangeZone(ZONE, (PutRRset(rrset(label, type_, text)),), **fields)
 
     log = Recorder()
-    log.require(Seed(_MEMBERS, (PutZone(ZONE, SETTINGS),)), put("old"), put("same"), put("target"))
+    other = from_text("example.net")
+    log.require(
+        Seed(_MEMBERS, (PutZone(ZONE, SETTINGS), PutZone(other, SETTINGS))),
+        put("old"),
+        put("same"),
+        put("target"),
+    )
     log.take_snapshot()
     companions = (
         put("old", text="192.0.2.2"),
         put("same"),
+        ChangeZone(other, (PutRRset(rrset("a.example.net.", "A", "192.0.2.1")),)),
         put("a", text="192.0.2.2"),
         put("c", if_index=1),
         put("c", if_serial=4),

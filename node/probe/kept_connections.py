@@ -5,7 +5,7 @@
 2. However many services use a server, only one of their endpoints, the *keeper*, leaves connections open. A node keeps
    one from its turn until the next node has had its own. So the whole cluster has one, and two for a moment.
 3. A server must first show that it answers a second connection beside the kept one. The connection is let go, and
-   that proof is due again, whenever a probe of the server is slow.
+   that proof is due again, whenever a probe beside it is slow.
 4. When the server closes the connection, the keeper is suspected; see ``node.probe.suspicions``. If that happens twice
    in a row while the server works, it drops idle connections, and this node then closes them a little earlier.
 5. Nothing is kept after a large body or a stream, or beyond the limits of this node and of limited clients.
@@ -38,8 +38,9 @@ _DESCRIPTORS_RESERVED = 2_048
 _PATIENCE_S = 0.25
 """Seconds by which a probe beside a kept connection may be slower than its previous one."""
 _PATIENCE_S_MAX = 0.9
-_PROOF_S = 3_600.0
-"""Seconds for which the proof of rule 3 counts: a server can be replaced without refusing any probe."""
+_PROOF_TURNS = 20
+"""Turns for which the proof of rule 3 counts: a server can be replaced without refusing any probe."""
+_PROOF_S_MAX = 3_600.0
 _AFTER_SLOW_S = 10.0
 """Seconds without a kept connection after a slow probe, so that an overloaded server gets few proofs."""
 _EARLIER = 0.9
@@ -90,7 +91,7 @@ class KeptConnections:
         request = None if server is None else self._request_connection(server, probe)
         keep_request.set(request)
         timer = None
-        if server in self._open:
+        if server in self._open and _latency_s(probe) < _patience_s(probe):  # some pages are always slow
             timer = asyncio.get_running_loop().call_later(_patience_s(probe), self._give_way, server, probe)
         try:
             yield request
@@ -101,9 +102,13 @@ class KeptConnections:
                 request.close()
 
     async def keep(
-        self, probe: EndpointProbe, request: KeepRequest, probe_again: Callable[[], Awaitable[ProbeResult]]
+        self,
+        probe: EndpointProbe,
+        request: KeepRequest,
+        result: ProbeResult,
+        probe_again: Callable[[], Awaitable[ProbeResult]],
     ) -> None:
-        """Keep the connection of a probe that has passed. The result of ``probe_again`` is only the proof of rule 3."""
+        """Keep the connection of a probe if it has passed. ``probe_again`` runs the proof of rule 3, for no vote."""
         turn_ends_s = _end_of_turn_s(probe, probe.started_s)
         await request.wait_for_end(_patience_s(probe))
         server = self._servers.find(probe)
@@ -111,15 +116,19 @@ class KeptConnections:
         if server is None or not self._has_room(server, probe.share_zone):
             return
         now_s = self._clock_s()
-        idle = request.take_socket()
+        # A failure counts, too: the server may mishandle just the requests that leave their connection open.
+        idle = request.take_socket() if result.up else None
         if idle is None:
             server.probes[probe].begin(now_s)
             server.keeper = None
             return
 
         server.probes[probe] = Backoff()
-        self._let_go(server)
         experience = server.experience
+        proof_ends_s = now_s + min(_PROOF_TURNS * probe.config.period_s, _PROOF_S_MAX)
+        if server in self._open and self._open[server].since_s < probe.started_s:  # as on a single node
+            experience.proven_until_s = proof_ends_s
+        self._let_go(server)
         if now_s < experience.closes_idle.until_s:  # rule 4
             turn_ends_s = min(turn_ends_s, now_s + _EARLIER * experience.idle_s)
         is_proven = now_s < experience.proven_until_s
@@ -130,7 +139,7 @@ class KeptConnections:
         keep_request.set(None)
         experience.unproven.begin(now_s)
         if (await probe_again()).up and self._open.get(server) is connection:
-            experience.proven_until_s = now_s + _PROOF_S
+            experience.proven_until_s = proof_ends_s
             experience.unproven = Backoff()
             connection.timer.cancel()
             connection.timer = self._let_go_later(server, turn_ends_s - self._clock_s())
@@ -153,7 +162,7 @@ class KeptConnections:
             return None
         now_s = self._clock_s()
         last = probe.last
-        if last is None or not last.up or last.last_request is None or not self._may_keep(server, probe, now_s):
+        if last is None or last.last_request is None or not self._may_keep(server, probe, now_s):
             if keeper is probe:
                 server.keeper = None
             return None

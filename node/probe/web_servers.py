@@ -34,7 +34,7 @@ class Experience:
     """During this pause, connections are closed before ``idle_s``."""
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(slots=True, eq=False, weakref_slot=True)
 class WebServer:
     """An address and a port at which HTTP checks end, after their redirects."""
 
@@ -44,10 +44,8 @@ class WebServer:
     keeper: EndpointProbe | None = None
     """The one whose connections are kept."""
     experience: Experience = field(default_factory=Experience)
-    swept_s: float = float("-inf")
-    """When all its endpoints were last suspected."""
-    swept: list[EndpointProbe] = field(default_factory=list)
-    """The endpoints that were then probed out of turn; empty once the server has passed a probe again."""
+    suspected_until_s: float = 0.0
+    """It has refused a connection of some node a moment ago, so all its endpoints are in doubt until this time."""
 
 
 class WebServers:
@@ -61,10 +59,10 @@ class WebServers:
         return self._by_probe.get(probe)
 
     def note_result(self, probe: EndpointProbe, result: ProbeResult) -> None:
-        """Learn which server answers for an endpoint."""
+        """Learn which server answers for an endpoint. ``probe.last`` is still the previous result."""
         server = self._by_probe.get(probe)
         if not result.up:
-            if server is not None and result.tried and not result.connected:
+            if server is not None and result.tried and not result.connected and not probe.has_failed:
                 server.experience = Experience()  # another program may listen there next
             return
 

@@ -98,6 +98,7 @@ EDITS = list_edits()
 def observe_outage(created: Service, saved: Service, nodes: tuple[str, ...]) -> list[object]:
     """Create a service and save it again. Return the probes and the answer of each second of a later outage."""
     world = World(created, nodes=nodes)
+    world.loses_hints = True  # or all nodes would vote together, and no rule would differ from another
     resolver = StubResolver()
     resolver.put(HOST_NAME, "192.0.2.2", "2001:db8::2")
 

@@ -19,7 +19,14 @@ pytestmark = [
 
 FIRST = Lab.extra(2)
 SECOND = Lab.extra(3)
-SERVICE = {"healthcheck": "http://{}:8081/", "endpoints": [FIRST, SECOND], "interval": "1h", "timeout": "30s"}
+SERVICE = {
+    "healthcheck": "http://{}:8081/",
+    "endpoints": [FIRST, SECOND],
+    "interval": "1h",
+    "timeout": "30s",
+    "fall": 100,
+}
+"""No node votes down during the test, so only a message can make the others probe."""
 
 
 class WebServer(ThreadingHTTPServer):
@@ -28,7 +35,7 @@ class WebServer(ThreadingHTTPServer):
         self.status = 200
         self.idle = set()
         self.failed = set()
-        """The name and the client of each request that got an error."""
+        """The clients that got an error."""
         threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
 
     def __exit__(self, *_):
@@ -44,7 +51,7 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_GET(self):
         if self.server.status != 200:
-            self.server.failed.add((self.headers["Host"].partition(".")[0], self.client_address[0]))
+            self.server.failed.add(self.client_address[0])
         self.send_response(self.server.status)
         self.send_header("Content-Length", "0")
         self.end_headers()
@@ -59,24 +66,21 @@ class Handler(BaseHTTPRequestHandler):
         """Write no log."""
 
 
-def test_end_of_one_connection_makes_all_nodes_probe_all_services(tmp_path: Path) -> None:
+def test_end_of_one_connection_makes_all_nodes_probe(tmp_path: Path) -> None:
     with three_nodes(tmp_path) as nodes, WebServer(FIRST) as server, WebServer(SECOND):
 
-        def is_decided(name):
-            endpoints = nodes.api("GET", 1, f"/v1/services/{name}.example.org").json()["endpoints"]
+        def is_decided():
+            endpoints = nodes.api("GET", 1, "/v1/services/shop.example.org").json()["endpoints"]
             return all(len(endpoint["votes"]) == 3 for endpoint in endpoints)
 
-        # Nobody votes "slow" down in time, so only a message can make the other nodes probe it.
-        for name, keys in {"fast": {}, "slow": {"rise": 1, "fall": 10, "recheck": "1m"}}.items():
-            nodes.api("PUT", 1, f"/v1/services/{name}.example.org", json=SERVICE | keys).raise_for_status()
-        wait_until(lambda: is_decided("fast") and is_decided("slow"), "all nodes have voted")
-        assert len(server.idle) == 1
+        nodes.api("PUT", 1, "/v1/services/shop.example.org", json=SERVICE).raise_for_status()
+        wait_until(is_decided, "all nodes have voted")
+        wait_until(lambda: len(server.idle) == 1, "one node keeps a connection")
 
         server.status = 503
         for connection in list(server.idle):
             with contextlib.suppress(OSError):
                 connection.shutdown(socket.SHUT_RDWR)
 
-        wait_until(lambda: nodes.everywhere({SECOND}, name="fast.example.org"), "the server has left DNS")
-        expected = {("slow", Lab.address(number)) for number in nodes.numbers}
-        wait_until(lambda: expected <= server.failed, "all nodes have probed the other service")
+        expected = {Lab.address(number) for number in nodes.numbers}
+        wait_until(lambda: server.failed == expected, "all nodes have probed")

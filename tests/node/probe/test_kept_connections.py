@@ -219,6 +219,24 @@ def test_server_with_one_connection_at_a_time_gets_none():
     assert all(vote.up for command in asyncio.run(main()).proposed for vote in command.votes)
 
 
+def test_server_that_fails_only_with_keep_alive_stays_up():
+    async def main():
+        requests = []
+
+        async def handler(reader, writer):
+            requests.append(await read_head(reader))
+            if b"Connection: close" in requests[-1]:
+                writer.write(OK)
+
+        async with watching(handler) as (world, prober):
+            await probe_again(prober, 4)
+            return world.votes("s0")[A], requests
+
+    is_up, requests = asyncio.run(main())
+    assert is_up
+    assert sum(b"Connection: close" not in request for request in requests) == 2
+
+
 def test_slow_probe_frees_the_server():
     async def main():
         server = WebServer()

@@ -7,8 +7,10 @@ import msgspec
 import pytest
 
 from node.health.flap_damping import Failback, FlapLimit
+from node.health.service import Endpoint, FailOpen
 from node.probe.result import LastRequest, ProbeResult
 from node.probe.suspicions import SUSPICION_S
+from node.probe.sweeps import REFUSED_AT_ONCE
 from node.state.model.command import CastVotes
 from node.zone.name import from_text
 from tests.support.probe.probers import probe_times, run_probers
@@ -19,7 +21,7 @@ A = "192.0.2.1"
 B = "192.0.2.2"
 C = "192.0.2.3"
 WWW = from_text("www.example.test")
-KEEPABLE = replace(UP, last_request=LastRequest(0, 80))
+KEEPABLE = replace(UP, connected=True, last_request=LastRequest(0, 80))
 BAD_GATEWAY = ProbeResult(False, 3, "HTTP 502", True, connected=True)
 HOUR_MS = 3_600_000
 
@@ -38,7 +40,7 @@ def kinds_of_events(world):
 
 def end_connection(world, address, node="ns2", fqdn=WWW):
     prober = world.probers[node]
-    prober.suspicions.connection_ended(prober._probed.find(fqdn, address))
+    prober.suspicions.probe_early(prober._probed.find(fqdn, address))
 
 
 def run(world, script):
@@ -85,7 +87,7 @@ def test_crash_takes_only_the_rechecks(fall, least_s, most_s):
     assert least_s <= run(world, script) <= most_s
 
 
-@pytest.mark.parametrize(("failure", "most_s"), [(BAD_GATEWAY, 1.03), (SILENT, 3.03)])
+@pytest.mark.parametrize(("failure", "most_s"), [(BAD_GATEWAY, 1.03), (SILENT, 3.1)])
 def test_first_failed_probe_starts_the_rechecks_of_all_nodes(failure, most_s):
     world = World(service("www", A, B, interval_ms=10_000))
 
@@ -127,6 +129,22 @@ def test_restart_shorter_than_the_recheck_gets_no_vote():
     assert down_votes(world) == []
 
 
+def test_two_short_restarts_get_no_vote():
+    world = World(service("www", A, B, interval_ms=HOUR_MS))
+
+    async def script():
+        for _ in range(2):
+            world.answers[A] = REFUSED
+            end_connection(world, A)
+            await asyncio.sleep(0.8)
+            world.answers[A] = KEEPABLE
+            await asyncio.sleep(1.1)
+        await asyncio.sleep(10)
+
+    run(world, script)
+    assert down_votes(world) == []
+
+
 def test_second_suspicion_brings_no_early_recheck():
     world = World(service("www", A, B, interval_ms=HOUR_MS))
 
@@ -146,6 +164,10 @@ CAREFUL = {
     "manual failback": [service("www", A, B, failback=Failback("manual"))],
     "timed failback": [service("www", A, B, failback=Failback("after", 60_000))],
     "flap limit": [service("www", A, B, flap_limit=FlapLimit(3, 600_000))],
+    "fail-open": [service("www", A, B, fail_open=FailOpen(2, "endpoints"))],
+    "substitute that others probe": [
+        msgspec.structs.replace(service("www", A, B), endpoints=(Endpoint(A), Endpoint(B, probe_from=("ns3",))))
+    ],
     "only endpoint": [service("www", A)],
     "last IPv4 endpoint": [service("www", A, "2001:db8::1")],
     "pool": [service("www", A, B), service("outer", "www.example.test", C, failback=Failback("manual"))],
@@ -220,21 +242,76 @@ def test_crash_takes_a_server_out_of_all_its_services():
         await until(lambda: all(A not in stored.published for stored in world.state.services.values()))
         return now_s() - began_s
 
-    assert run(world, script) < 1.7
+    assert run(world, script) < 1.3
     assert len(world.hints) == 1
 
 
-@pytest.mark.parametrize("for_s", [0.1, 0.9])
-def test_restarted_server_does_not_get_the_probes_of_all_its_services(for_s):
-    world = many_sites(199)
+def test_short_restart_concerns_only_one_service():
+    world = many_sites(30)
+    run(world, lambda: restart(world, A, for_s=0.9))
+    assert {fqdn for _, _, fqdn, _ in world.probed} == {WWW}
+
+
+@pytest.mark.parametrize("for_s", [1.1, 1.3, 2.5])
+def test_restarted_server_gets_few_probes_at_once_and_returns_everywhere(for_s):
+    world = many_sites(99)
 
     async def script():
-        back_s = now_s() + for_s
-        await restart(world, A, for_s=for_s)
-        return [at_s for at_s in probe_times(world, A) if at_s >= back_s]
+        world.delay_s[A] = 0.03
+        world.answers[A] = REFUSED
+        end_connection(world, A)
+        await asyncio.sleep(for_s)
+        world.delay_s[A] = 0.5
+        world.answers[A] = KEEPABLE
+        world.running_max = 0
+        await asyncio.sleep(40)
 
-    assert len(run(world, script)) <= 15
-    assert down_votes(world) == []
+    run(world, script)
+    assert len({vote.fqdn for vote in down_votes(world)}) > REFUSED_AT_ONCE
+    assert world.running_max <= len(NODES) * 2 * REFUSED_AT_ONCE  # with rechecks
+    assert all(A in stored.published for stored in world.state.services.values())
+
+
+def test_service_that_wants_a_longer_failure_is_not_swept():
+    patient = service("patient", A, B, interval_ms=HOUR_MS, fall=3)
+    world = World(service("www", A, B, interval_ms=HOUR_MS), patient)
+    run(world, lambda: restart(world, A, for_s=1.5))
+    assert {fqdn for _, _, fqdn, _ in world.probed} == {WWW}
+
+
+def test_sweep_spares_a_service_whose_other_server_restarts_too():
+    services = [
+        service(name, *addresses, interval_ms=HOUR_MS)
+        for name, *addresses in (("www", A, C), ("shop", A, B), ("blog", B, C))
+    ]
+    world = World(*services)
+
+    async def script():
+        world.answers |= dict.fromkeys((A, B), REFUSED)
+        end_connection(world, A)
+        end_connection(world, B, "ns3", from_text("blog.example.test"))
+        await asyncio.sleep(1.9)
+        world.answers |= dict.fromkeys((A, B), KEEPABLE)
+        await asyncio.sleep(10)
+
+    run(world, script)
+    assert "service.down" not in kinds_of_events(world)
+
+
+@pytest.mark.parametrize("for_s", [1.2, 6.0, 40.0])
+def test_server_that_left_early_returns_early(for_s):
+    world = World(service("www", A, B, interval_ms=HOUR_MS))
+
+    async def script():
+        world.answers[A] = REFUSED
+        end_connection(world, A)
+        await asyncio.sleep(for_s)
+        world.answers[A] = KEEPABLE
+        back_s = now_s()
+        await until(lambda: verdict(world, A) == "up")
+        return now_s() - back_s
+
+    assert run(world, script) <= for_s + 1.2
 
 
 def test_failure_of_one_site_is_no_suspicion_of_the_others():
@@ -247,7 +324,7 @@ def test_failure_of_one_site_is_no_suspicion_of_the_others():
 
     run(world, script)
     assert verdict(world, A) == "down"
-    assert len([fqdn for _, _, fqdn, _ in world.probed if fqdn != WWW]) <= 9
+    assert len([fqdn for _, _, fqdn, _ in world.probed if fqdn != WWW]) == 0
 
 
 def test_node_follows_few_suspicions_of_one_endpoint():

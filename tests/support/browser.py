@@ -3,6 +3,7 @@
 import asyncio
 import shutil
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
@@ -43,6 +44,19 @@ def new_browser() -> Iterator[Any]:
         browser = driver.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
         yield browser
         browser.close()
+
+
+@pytest.fixture(name="shared_browser", scope="module")
+def _shared_browser() -> Iterator[Any]:
+    """One browser for the tests of a module: its start takes more processor time than most of them."""
+    with new_browser() as browser:
+        yield browser
+
+
+def in_thread[T](work: Callable[[], T]) -> T:
+    """Playwright's event loop runs in the test's thread, so ``Api`` cannot start its own there."""
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(work).result()
 
 
 @contextmanager

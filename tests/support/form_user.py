@@ -20,7 +20,7 @@ from tests.support.api.form_table import TOTP_SECRET, FormCase, Values
 from tests.support.api.two_nodes import TwoNodes, two_nodes
 from tests.support.api.users import PASSWORD, password_hash, session_of
 from tests.support.api_context import returning
-from tests.support.browser import page_of, settle
+from tests.support.browser import in_thread, page_of, settle
 
 DELAY_MS = 200
 BACK = "button[name=step][value=back]"
@@ -155,17 +155,17 @@ def list_receivers(node: Node) -> list[ReceiverStatus]:
 
 
 @contextmanager
-def form_user(case: FormCase, **options: Any) -> Iterator[FormUser]:
-    """Prepare a cluster for a case, and log in at ns1. ``options`` are those of the browser."""
+def form_user(browser: Any, case: FormCase, **options: Any) -> Iterator[FormUser]:
+    """Prepare a cluster for a case, and log in at ns1. ``options`` are those of the browser's context."""
     cluster = FakeCluster()
     cluster.do(SEED)
     node = Node(cluster)
     api = node.api(cluster)
     cluster.do(PutUser("alice", ("admin",), password_hash()))
-    session = session_of(api)
+    session = in_thread(partial(session_of, api))
     api.client_address = "unix:root"
     for step in case.given:
-        step(api)
+        in_thread(partial(step, api))
     fields = {
         "tables": node.tables,
         "notifier__status": partial(list_receivers, node),
@@ -176,7 +176,7 @@ def form_user(case: FormCase, **options: Any) -> Iterator[FormUser]:
     with (
         patch("node.dashboard.node_pages.join_info", lambda _context: JoinInfo(ca="", dns_port=53)),
         two_nodes(cluster, **fields) as nodes,
-        page_of(nodes.addresses["ns1"], errors, **options) as page,
+        page_of(nodes.addresses["ns1"], errors, browser, **options) as page,
     ):
         page.context.add_cookies([{"name": "qdns_token", "value": session, "domain": "127.0.0.1", "path": "/"}])
         yield FormUser(page, nodes)

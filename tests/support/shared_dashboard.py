@@ -1,7 +1,6 @@
 """A dashboard for tests that share one browser. Each test gets a cluster of its own, which takes milliseconds."""
 
-from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Iterator
 from contextlib import ExitStack
 from functools import partial
 from typing import Any
@@ -13,17 +12,11 @@ from tests.support.api.cluster_tables import Node
 from tests.support.api.fake_cluster import SEED, FakeCluster
 from tests.support.api.two_nodes import two_nodes
 from tests.support.api.users import password_hash, session_of
-from tests.support.browser import new_browser, page_of, settle
+from tests.support.browser import in_thread, page_of, settle
 from tests.support.form_user import list_receivers
 
 PHONE = {"viewport": {"width": 390, "height": 800}, "has_touch": True, "is_mobile": True}
 DESKTOP = {"viewport": {"width": 1440, "height": 900}}
-
-
-def _in_thread[T](work: Callable[[], T]) -> T:
-    """Playwright's event loop runs in the test's thread, so ``Api`` cannot start its own there."""
-    with ThreadPoolExecutor(1) as thread:
-        return thread.submit(work).result()
 
 
 class Dashboard:
@@ -38,12 +31,12 @@ class Dashboard:
         self.cluster.do(PutUser("alice", ("admin",), password_hash()))
         self._node = Node(self.cluster)
         self._api = self._node.api(self.cluster)
-        self._session = _in_thread(partial(session_of, self._api))
+        self._session = in_thread(partial(session_of, self._api))
         self._api.client_address = "unix:root"
 
     def call(self, method: str, path: str, **body: object) -> Any:
         """Make a change through the API, as a colleague would."""
-        response = _in_thread(partial(self._api.call, method, f"/v1{path}", json=body or None))
+        response = in_thread(partial(self._api.call, method, f"/v1{path}", json=body or None))
         assert response.is_success, response.text
         return response
 
@@ -64,12 +57,6 @@ class Dashboard:
         controls = (self.page.get_by_role(role, name=name, exact=True) for role in ("button", "link"))
         next(controls).or_(next(controls)).first.click()
         settle(self.page)
-
-
-@pytest.fixture(name="shared_browser", scope="module")
-def _shared_browser() -> Iterator[Any]:
-    with new_browser() as browser:
-        yield browser
 
 
 @pytest.fixture(name="dashboard")

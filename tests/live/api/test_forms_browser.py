@@ -1,11 +1,14 @@
 """Every form in Chromium, on a slow link: no input is lost, and nothing is written twice or by mistake."""
 
+from typing import Any
+
 import pytest
 
 from tests.support.api.form_table import FORMS
-from tests.support.browser import BROWSER_MARKS
+from tests.support.browser import BROWSER_MARKS, _shared_browser
 from tests.support.form_user import FormUser, form_user
 
+__all__ = ["_shared_browser"]
 pytestmark = BROWSER_MARKS
 
 
@@ -23,9 +26,9 @@ def check_secrets_are_asked_for(user: FormUser, secrets: dict[str, str]) -> None
 
 
 @pytest.mark.parametrize("name", FORMS)
-def test_form_survives_a_restart_and_writes_once(name: str) -> None:
+def test_form_survives_a_restart_and_writes_once(shared_browser: Any, name: str) -> None:
     case = FORMS[name]
-    with form_user(case) as user:
+    with form_user(shared_browser, case) as user:
         user.stop_updates()
         user.open(case)
         user.fill({**case.typed, **case.secrets})
@@ -57,9 +60,9 @@ def test_form_survives_a_restart_and_writes_once(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", [name for name, case in FORMS.items() if case.theirs])
-def test_save_keeps_the_change_of_a_colleague(name: str) -> None:
+def test_save_keeps_the_change_of_a_colleague(shared_browser: Any, name: str) -> None:
     case = FORMS[name]
-    with form_user(case) as user:
+    with form_user(shared_browser, case) as user:
         user.open(case)
         user.fill({**case.typed, **case.secrets})
         colleague = user.colleague()

@@ -1,6 +1,7 @@
 """Input in Chromium outlasts Back, reloads, filters and the end of a session; a gesture writes once."""
 
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
@@ -11,9 +12,10 @@ from node.zone.name import from_text
 from tests.support.api.fake_cluster import WWW, Api
 from tests.support.api.form_table import FORMS, KEY, NEW_PASSWORD, put
 from tests.support.api.users import PASSWORD
-from tests.support.browser import BROWSER_MARKS, box_of, page_defects, settle
+from tests.support.browser import BROWSER_MARKS, _shared_browser, box_of, page_defects, settle
 from tests.support.form_user import FormUser, form_user
 
+__all__ = ["_shared_browser"]
 pytestmark = BROWSER_MARKS
 PHONE = {"viewport": {"width": 390, "height": 800}, "has_touch": True, "is_mobile": True}
 
@@ -29,9 +31,9 @@ def log_in(page) -> None:
 
 @pytest.mark.safety
 @pytest.mark.parametrize("way", ["button", "browser", "restart"])
-def test_back_from_a_preview_asks_for_the_secret_again(way: str) -> None:
+def test_back_from_a_preview_asks_for_the_secret_again(shared_browser: Any, way: str) -> None:
     case = FORMS["edit user"]
-    with form_user(case) as user:
+    with form_user(shared_browser, case) as user:
         user.open(case)
         user.fill({"role": "write", **case.secrets})
         user.send(user.control("Continue"))
@@ -54,10 +56,10 @@ def test_back_from_a_preview_asks_for_the_secret_again(way: str) -> None:
         assert user.nodes.cluster.entries[-1].reason == "promotion"
 
 
-def test_back_from_a_question_keeps_the_input() -> None:
+def test_back_from_a_question_keeps_the_input(shared_browser: Any) -> None:
     only = put("/services/www.example.org", healthcheck="none", endpoints=["192.0.2.10"])
     case = replace(FORMS["drain for a time"], given=(only,))
-    with form_user(case) as user:
+    with form_user(shared_browser, case) as user:
         user.open(case)
         user.fill(case.typed)
         user.send(user.control(case.button))
@@ -70,13 +72,13 @@ def test_back_from_a_question_keeps_the_input() -> None:
         assert service_of(user).overrides
 
 
-def test_value_of_a_colleague_is_shown_in_full_if_both_changed_it() -> None:
+def test_value_of_a_colleague_is_shown_in_full_if_both_changed_it(shared_browser: Any) -> None:
     case = replace(
         FORMS["edit record"],
         given=(put("/zones/example.org/rrsets/mail.example.org/A", rdatas=["192.0.2.25"]),),
     )
     theirs = "a long comment " * 15 + "<b>end</b>"
-    with form_user(case, **PHONE) as user:
+    with form_user(shared_browser, case, **PHONE) as user:
         user.open(case)
         user.fill({"comment": "mine"})
         colleague = user.colleague()
@@ -90,9 +92,9 @@ def test_value_of_a_colleague_is_shown_in_full_if_both_changed_it() -> None:
 
 
 @pytest.mark.parametrize("action", ["reload", "filter", "other editor", "other page", "other node"])
-def test_edited_form_is_not_replaced_unasked(action: str) -> None:
+def test_edited_form_is_not_replaced_unasked(shared_browser: Any, action: str) -> None:
     case = FORMS["edit record"]
-    with form_user(case) as user:
+    with form_user(shared_browser, case) as user:
         page = user.page
         user.open(case)
         user.fill(case.typed)
@@ -108,9 +110,9 @@ def test_edited_form_is_not_replaced_unasked(action: str) -> None:
         assert user.read(case.typed) == {"comment": "mine!"}
 
 
-def test_saving_one_form_asks_before_it_drops_another() -> None:
+def test_saving_one_form_asks_before_it_drops_another(shared_browser: Any) -> None:
     case = FORMS["secondaries to notify"]
-    with form_user(case) as user:
+    with form_user(shared_browser, case) as user:
         user.open(case)
         user.fill({"nameservers_from": "example.org", **case.typed})
         user.send(user.control(case.button))
@@ -119,9 +121,9 @@ def test_saving_one_form_asks_before_it_drops_another() -> None:
 
 
 @pytest.mark.parametrize("name", ["edit record", "edit service"])
-def test_cancel_asks_nothing(name: str) -> None:
+def test_cancel_asks_nothing(shared_browser: Any, name: str) -> None:
     case = FORMS[name]
-    with form_user(case) as user:
+    with form_user(shared_browser, case) as user:
         user.open(case)
         user.fill(case.typed)
         user.control("Cancel").click()
@@ -130,9 +132,9 @@ def test_cancel_asks_nothing(name: str) -> None:
 
 
 @pytest.mark.safety
-def test_input_outlasts_the_end_of_the_session() -> None:
+def test_input_outlasts_the_end_of_the_session(shared_browser: Any) -> None:
     case = FORMS["edit service"]
-    with form_user(case) as user:
+    with form_user(shared_browser, case) as user:
         page = user.page
         user.open(case)
         user.fill(case.typed)
@@ -153,9 +155,9 @@ def test_input_outlasts_the_end_of_the_session() -> None:
 @pytest.mark.parametrize(
     ("name", "path"), [("edit service", "/services/www.example.org"), ("edit key", "/tsig/dhcp")]
 )
-def test_input_outlasts_the_deletion_of_its_object(name: str, path: str) -> None:
+def test_input_outlasts_the_deletion_of_its_object(shared_browser: Any, name: str, path: str) -> None:
     case = FORMS[name]
-    with form_user(case) as user:
+    with form_user(shared_browser, case) as user:
         user.open(case)
         user.fill(case.typed)
         session = user.page.context.cookies()[0]["value"]
@@ -166,9 +168,9 @@ def test_input_outlasts_the_deletion_of_its_object(name: str, path: str) -> None
         assert user.read(case.typed) == case.typed
 
 
-def test_edited_form_stays_when_its_node_stops() -> None:
+def test_edited_form_stays_when_its_node_stops(shared_browser: Any) -> None:
     case = FORMS["edit SOA"]
-    with form_user(case) as user:
+    with form_user(shared_browser, case) as user:
         user.open(case)
         user.fill(case.typed)
         user.nodes.stop("ns1")
@@ -176,9 +178,9 @@ def test_edited_form_stays_when_its_node_stops() -> None:
         assert user.read(case.typed) == case.typed
 
 
-def test_update_does_not_reset_a_choice() -> None:
+def test_update_does_not_reset_a_choice(shared_browser: Any) -> None:
     case = FORMS["transfer leadership"]
-    with form_user(case) as user:
+    with form_user(shared_browser, case) as user:
         user.open(case)
         user.fill({"node": "ns3"})
         user.nodes.stop("ns1")
@@ -190,9 +192,9 @@ def test_update_does_not_reset_a_choice() -> None:
         assert user.read({"node": ""}) == {"node": "ns3"}
 
 
-def test_hidden_form_does_not_stop_updates() -> None:
+def test_hidden_form_does_not_stop_updates(shared_browser: Any) -> None:
     case = FORMS["set TTL of records"]
-    with form_user(case) as user:
+    with form_user(shared_browser, case) as user:
         user.open(case)
         user.fill(case.typed)
         user.control("Select mail A").uncheck()
@@ -205,9 +207,9 @@ def test_hidden_form_does_not_stop_updates() -> None:
 
 
 @pytest.mark.parametrize("gesture", ["tap", "key"])
-def test_second_tap_or_key_does_not_end_a_drain(gesture: str) -> None:
+def test_second_tap_or_key_does_not_end_a_drain(shared_browser: Any, gesture: str) -> None:
     case = FORMS["drain"]
-    with form_user(case, **PHONE) as user:
+    with form_user(shared_browser, case, **PHONE) as user:
         page = user.page
         page.clock.install()
         user.open(case)
@@ -226,18 +228,18 @@ def test_second_tap_or_key_does_not_end_a_drain(gesture: str) -> None:
         assert len(user.sent) == 1
 
 
-def test_double_click_on_undo_leaves_the_zone_restored() -> None:
+def test_double_click_on_undo_leaves_the_zone_restored(shared_browser: Any) -> None:
     case = FORMS["delete zone"]
-    with form_user(case) as user:
+    with form_user(shared_browser, case) as user:
         user.open(case)
         user.finish(case)
         user.send_with_three_clicks(user.control("Undo"))
         assert from_text("old.test") in user.nodes.cluster.state.zones
 
 
-def test_double_click_keeps_the_secret_of_a_new_token() -> None:
+def test_double_click_keeps_the_secret_of_a_new_token(shared_browser: Any) -> None:
     case = FORMS["add token"]
-    with form_user(case) as user:
+    with form_user(shared_browser, case) as user:
         user.open(case)
         user.fill(case.typed)
         user.send(user.control(case.button))
@@ -245,8 +247,8 @@ def test_double_click_keeps_the_secret_of_a_new_token() -> None:
         assert user.page.get_by_text("qdns_deploy_").is_visible()
 
 
-def test_double_click_logs_in_once() -> None:
-    with form_user(FORMS["drain"]) as user:
+def test_double_click_logs_in_once(shared_browser: Any) -> None:
+    with form_user(shared_browser, FORMS["drain"]) as user:
         user.page.context.clear_cookies()
         user.page.goto("/zones")
         log_in(user.page)
@@ -255,13 +257,13 @@ def test_double_click_logs_in_once() -> None:
         assert len(user.sent) == 1
 
 
-def test_error_of_a_deletion_does_not_stick_to_the_next_key() -> None:
+def test_error_of_a_deletion_does_not_stick_to_the_next_key(shared_browser: Any) -> None:
     def use_key(api: Api) -> None:
         put("/tsig/other", secret="b3RoZXIgc2VjcmV0IG9mIHRoaXJ0eS10d28gYnl0ZXMu")(api)
         put("/settings", also_notify=["192.0.2.53 key:dhcp"])(api)
 
     case = replace(FORMS["delete key"], given=(KEY, use_key))
-    with form_user(case) as user:
+    with form_user(shared_browser, case) as user:
         user.open(case)
         user.finish(case)
         assert "uses this key" in user.alerts()
@@ -270,9 +272,9 @@ def test_error_of_a_deletion_does_not_stick_to_the_next_key() -> None:
         assert user.alerts() == ""
 
 
-def test_backup_is_downloaded() -> None:
+def test_backup_is_downloaded(shared_browser: Any) -> None:
     case = FORMS["backup"]
-    with form_user(case) as user:
+    with form_user(shared_browser, case) as user:
         user.open(case)
         user.send(user.control(case.button))
         with user.page.expect_download() as download:
@@ -282,9 +284,9 @@ def test_backup_is_downloaded() -> None:
         assert user.field("confirmation").count() == 0
 
 
-def test_back_after_a_wrong_password_leads_to_the_page() -> None:
+def test_back_after_a_wrong_password_leads_to_the_page(shared_browser: Any) -> None:
     case = FORMS["backup"]
-    with form_user(case) as user:
+    with form_user(shared_browser, case) as user:
         page = user.page
         page.context.clear_cookies()
         user.open(case)
@@ -301,9 +303,9 @@ def test_back_after_a_wrong_password_leads_to_the_page() -> None:
         assert len(user.sent) == 2
 
 
-def test_checkbox_that_was_hidden_comes_back_ticked() -> None:
+def test_checkbox_that_was_hidden_comes_back_ticked(shared_browser: Any) -> None:
     case = FORMS["edit token"]
-    with form_user(case, **PHONE) as user:
+    with form_user(shared_browser, case, **PHONE) as user:
         user.open(case)
         user.fill({"where": "some", "zones": True})
         user.finish(case)

@@ -20,8 +20,8 @@ from tests.support.api.forms import SERVICE
 from tests.support.api.pages import find_terminal_wording
 from tests.support.api.users import PASSWORD, password_hash
 from tests.support.api_context import returning
-from tests.support.browser import BROWSER_MARKS, page_defects, page_paths, sync_api
-from tests.support.shared_dashboard import PHONE, Dashboard, _dashboard, _shared_browser
+from tests.support.browser import BROWSER_MARKS, _shared_browser, page_defects, page_paths, sync_api
+from tests.support.shared_dashboard import PHONE, Dashboard, _dashboard
 
 __all__ = ["_dashboard", "_shared_browser"]
 pytestmark = BROWSER_MARKS

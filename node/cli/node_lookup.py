@@ -5,7 +5,7 @@ from urllib.parse import urlsplit
 
 from node.api_types.node_status import NodeStatus
 from node.api_types.status import ClusterStatus
-from node.cli.api_address import configured_node
+from node.cli.api_address import configured_node, segment
 from node.cli.errors import ExitCode, Failure
 from node.cli.session import Session
 from node.util.addresses import host_of, join, port_of
@@ -22,6 +22,14 @@ def find_node(status: ClusterStatus, name: str) -> NodeStatus:
             return row
     names = ", ".join(row.name for row in status.nodes)
     raise Failure(f'no node "{name}" in this cluster', ExitCode.NOT_FOUND, hint=f"one of: {names}")
+
+
+def ask_node(session: Session, status: ClusterStatus, name: str) -> NodeStatus:
+    """Return the row of a node with all details, which the status lacks for a replica. Raises ``Failure``."""
+    row = find_node(status, name)
+    if row.member_role != "replica" or name == status.node:
+        return row
+    return session.client.read(NodeStatus, f"/v1/nodes/{segment(name)}")
 
 
 def external_dns_addresses(node: NodeStatus) -> list[str]:

@@ -53,6 +53,10 @@ def test_short_help_equals_help_of_command() -> None:
         (["cluster", "up", "--help"], {"requests", "node.config", "dns"}),
         (["status", "--api", "http://127.0.0.1:1"], {"node.config", "node.util.fields", "dns"}),
         (["record", "list", "--api", "http://127.0.0.1:1"], {"node.config", "node.util.fields", "dns"}),
+        (
+            ["explain", "www.example.org", "--api", "http://127.0.0.1:1"],
+            {"node.config", "node.util.fields", "dns"},
+        ),
     ],
 )
 def test_imports_of_commands(words: list[str], forbidden: set[str]) -> None:

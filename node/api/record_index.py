@@ -9,7 +9,7 @@ import re
 import threading
 from bisect import bisect_left, bisect_right
 from collections import Counter, OrderedDict
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from msgspec import Struct
@@ -167,13 +167,14 @@ def _make_block(lines: list[_Line]) -> _Block:
 class _Source:
     """One version of a zone, with the other data that determines its listed records."""
 
-    def __init__(self, state: State, zone: Zone) -> None:
+    def __init__(self, state: State, zone: Zone, services: Iterable[Name] | None = None) -> None:
+        """``services`` are those of the zone, if the caller knows them."""
         self.state = state
         self.zone = zone
         self.is_signing = zone.name in state.signing
-        self.services = frozenset(
-            fqdn for fqdn, stored in state.services.items() if stored.service.zone == zone.name
-        )
+        if services is None:
+            services = (fqdn for fqdn, stored in state.services.items() if stored.service.zone == zone.name)
+        self.services = frozenset(services)
 
     def records_at(self, name: Name) -> list[IndexedRecord]:
         """Return the records of a name. The SOA is left out: it is edited as the settings of the zone."""
@@ -201,9 +202,20 @@ class _Source:
         return lines
 
 
-def count_records(state: State, zone: Zone) -> int:
-    """Return the length of a zone's list of records without building it. Another signer's signatures do not count."""
-    source = _Source(state, zone)
+def group_services(state: State) -> dict[Name, list[Name]]:
+    """Return the names of the services by zone."""
+    by_zone: dict[Name, list[Name]] = {}
+    for fqdn, stored in until_cancelled(state.services.items()):
+        by_zone.setdefault(stored.service.zone, []).append(fqdn)
+    return by_zone
+
+
+def count_records(state: State, zone: Zone, services: Mapping[Name, Collection[Name]]) -> int:
+    """Return the length of a zone's list of records without building it. Another signer's signatures do not count.
+
+    ``services`` is from ``group_services``, so that a list of zones visits each service once.
+    """
+    source = _Source(state, zone, services.get(zone.name, ()))
     count = zone.record_count
     # Only at these names does the list differ from what is stored: it hides the SOA and the keys, and joins addresses.
     for name in until_cancelled({zone.name, *source.services, *zone.aliases}):

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
-from node.api.record_index import count_records, records_of
+from node.api.record_index import count_records, group_services, records_of
 from node.state.changes.plan_difference import PlanDifference
 from node.state.model.command import DeleteZone, PutZone
 from node.state.state import State
@@ -56,9 +56,10 @@ def count_changes(state: State, differences: Iterable[PlanDifference], steps: Se
             totals.add_rrset(before, after)
         else:
             totals.others[difference.change] += 1
+    services = group_services(state)
     for step in steps:
         if isinstance(step, DeleteZone) and step.zone in state.zones:
-            totals.records["removed"] += count_records(state, state.zones[step.zone])
+            totals.records["removed"] += count_records(state, state.zones[step.zone], services)
         elif isinstance(step, PutZone) and step.zone not in state.zones:
             for rrset in until_cancelled(step.rrsets):
                 totals.add_rrset(None, rrset)

@@ -8,7 +8,7 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Download, Proposal, Reply, Request
 from node.api.http.names import named_zone
 from node.api.http.problem_details import Problem
-from node.api.record_index import count_records
+from node.api.record_index import count_records, group_services
 from node.api.v1 import zone_files
 from node.api.v1.zones import delete_zone, put_zone
 from node.api_types.builders.zones import zone_row
@@ -120,7 +120,7 @@ def _delete(context: ApiContext, request: Request, zone: Zone) -> Reply:
     name = format_name(zone.name)
     proposal = call_api(delete_zone, context, request, {"zone": name})
     proposal = with_accepted_loss(context, request, proposal, has_preview=True)
-    records = pluralize(count_records(context.state(), zone), "record")
+    records = pluralize(count_records(context.state(), zone, group_services(context.state())), "record")
     return propose_or_preview(
         context,
         request,

@@ -1,7 +1,7 @@
 """The list of zones, and the header that all pages of one zone share."""
 
 import re
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from itertools import islice
 from typing import Any
 
@@ -11,7 +11,7 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Request
 from node.api.http.names import named_zone
 from node.api.http.problem_details import Problem, invalid_body
-from node.api.record_index import count_records, natural_key
+from node.api.record_index import count_records, group_services, natural_key
 from node.api_types.builders.zones import zone_row
 from node.api_types.field_types import Row
 from node.api_types.times import format_time
@@ -51,6 +51,7 @@ def _zones_page(context: ApiContext, request: Request) -> Response:
     paging = read_page(request.query, len(names))
     shown = list(islice(sort_names(until_cancelled(names), _alphabetic_key), paging.start, paging.end))
     changes = _last_changes(state, shown)
+    services = group_services(state)
     return render_page(
         "zones.html.j2",
         context,
@@ -60,7 +61,9 @@ def _zones_page(context: ApiContext, request: Request) -> Response:
         text=text,
         paging=paging,
         zones=request.failures.build_rows(
-            shown, lambda name: _list_row(context, state, state.zones[name], changes.get(name)), format_name
+            shown,
+            lambda name: _list_row(context, state, state.zones[name], changes.get(name), services),
+            format_name,
         ),
         total=len(state.zones),
     )
@@ -71,10 +74,16 @@ def _alphabetic_key(name: Name) -> tuple[bytes, ...]:
     return natural_key(name, from_left=True)
 
 
-def _list_row(context: ApiContext, state: State, zone: Zone, change: AuditEntry | None) -> Row:
+def _list_row(
+    context: ApiContext,
+    state: State,
+    zone: Zone,
+    change: AuditEntry | None,
+    services: Mapping[Name, Collection[Name]],
+) -> Row:
     return {
         "name": format_name(zone.name),
-        "records": count_records(state, zone),
+        "records": count_records(state, zone, services),
         "serial": zone.serial,
         "source": source_badges(state, zone),
         "signing": signing_badges(state, zone),

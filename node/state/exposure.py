@@ -76,6 +76,28 @@ def find_exposure(state: State, server: str) -> Exposure:
     return Exposure(sorted(published), former, zones, services, list(own.values()), sorted(twins.values()))
 
 
+def may_be_withdrawn(state: State, address: str) -> bool:
+    """Return whether ``find_exposure`` can find an IP address in some zone, but in no answer.
+
+    This reads only the services and former records, not all records. Raises ``ValueError``.
+    """
+    text = str(parse_server(address))
+    type_, wanted = record_of(text)
+    is_known = False
+    for fqdn, stored in until_cancelled(state.services.items()):
+        if not keys_of_server(stored, {text}):
+            continue
+        is_known = True
+        zone = state.zones.get(stored.zone)
+        rrset = None if zone is None else zone.get(fqdn, type_)
+        if rrset is not None and rrset.is_served and wanted in rrset.rdatas:
+            return False
+    return is_known or any(
+        row.server == wanted or (row.type == ANY and has_server(row, wanted))
+        for _, row in iter_former_records(state)
+    )
+
+
 def _find_followed_addresses(state: State, host: str) -> dict[bytes, set[Name]]:
     """Return the packed addresses that services have for an unpublished host name, each with the services.
 

@@ -7,6 +7,7 @@ large zone that the record editor has an index of, that index tells which names 
 import ipaddress
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator
+from functools import cache, partial
 from itertools import chain, islice, starmap
 
 from starlette.responses import Response
@@ -84,6 +85,8 @@ class SearchQuery:
         self.network, words = _take(words, _read_network)
         ends = (self.network.network_address, self.network.broadcast_address) if self.network else ()
         self._first, self._last = [address.packed for address in ends] or (b"", b"")
+        # Thousands of services may have the same few addresses, and parsing one is slow.
+        self._is_in_network = cache(partial(_is_in_network, self.network))
         self.type, words = _take(words, _read_type)
         self._words = [word.lower() for word in words]
         self._spellings = [search_spellings(word) for word in words]
@@ -108,10 +111,14 @@ class SearchQuery:
 
     def matches_endpoint(self, type_: int, addresses: Iterable[str], text: str) -> bool:
         """Return whether an endpoint or a fallback has the type, the address and all words."""
-        is_in_network = self.network is None or any(
-            _overlaps(_read_network(address), self.network) for address in addresses
-        )
+        is_in_network = self.network is None or any(map(self._is_in_network, addresses))
         return is_in_network and self.type in (None, type_) and self.matches(text)
+
+    def may_match_service(self, stored: ServiceState) -> bool:
+        """Return whether a service can have a match; there may be thousands, so this is fast."""
+        if self.network is None or stored.hosts:
+            return True
+        return any(map(self._is_in_network, chain(dict(stored.endpoints), stored.service.fallback_keys)))
 
     def may_match(self, name: Name, node: NameNode) -> bool:
         """Return whether a name can have a match; a zone may have a million, so this is fast."""
@@ -207,6 +214,10 @@ def _read_network(text: str) -> Network | None:
     return network if mapped is None or network.prefixlen < 128 else ipaddress.ip_network(mapped)
 
 
+def _is_in_network(network: Network | None, address: str) -> bool:
+    return network is not None and _overlaps(_read_network(address), network)
+
+
 def _overlaps(network: Network | None, other: Network) -> bool:
     return network is not None and network.version == other.version and network.overlaps(other)
 
@@ -226,7 +237,10 @@ def _reverse_address(name: Name) -> Network | None:
 def search(context: ApiContext, query: SearchQuery, failures: Failures) -> Iterator[SearchMatch]:
     """Yield matching endpoints, zones and records, each in the order of their names."""
     state = context.state()
-    for fqdn in sorted(state.services, key=sort_key):
+    services = [
+        fqdn for fqdn, stored in until_cancelled(state.services.items()) if query.may_match_service(stored)
+    ]
+    for fqdn in sorted(services, key=sort_key):
         with failures.isolate(format_name(fqdn)):
             yield from _service_rows(state.services[fqdn], query)
             yield from _fallback_rows(state.services[fqdn], query)

@@ -20,6 +20,7 @@ from node.state.exposure import (
     find_exposure,
     find_publications,
     iter_former_records,
+    may_be_withdrawn,
     server_bytes,
 )
 from node.state.model.command import Command
@@ -188,6 +189,8 @@ def find_withdrawn_use(context: ApiContext, words: str) -> ServerUse | None:
         return None
     former_servers = (row.server for _, row in iter_former_records(context.state()))
     if is_host and server_bytes(words) not in former_servers:
+        return None
+    if not is_host and not may_be_withdrawn(context.state(), words):
         return None
     use = find_use(context, words)
     return use if use.zones and not use.published else None

@@ -2,16 +2,20 @@
 
 import re
 import time
+from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
 from node.api.record_index import RecordIndexes
 from node.api.v1 import search
-from node.state.model.command import ChangeZone, PutZone
+from node.state import exposure
+from node.state.model.command import ChangeZone, PutService, PutZone
 from node.state.model.command_types import PutRRset
-from node.zone.name import from_text
-from tests.support.api.fake_cluster import SETTINGS, ZONE, Api
+from node.state.state import ServiceState
+from node.zone.name import Name, from_text
+from tests.support.api.fake_cluster import SETTINGS, ZONE, Api, service
 from tests.support.api.pages import text
 from tests.support.api.rrsets import rrset
 
@@ -135,3 +139,45 @@ def test_text_across_two_strings_is_found(
         monkeypatch.setattr(search, "LARGE_ZONE_RRSETS", 0)
         assert "split" in text(api.get(f"/zones/example.org?q={words}").text)
     assert [row["name"] for row in api.get(f"/v1/search?q={words}").json()["items"]] == ["split.example.org"]
+
+
+@pytest.mark.parametrize("address", ["192.0.2.10", "192.0.2.80", "203.0.113.99"])
+def test_only_a_withdrawn_address_makes_a_search_read_all_records_again(
+    filled: Api, monkeypatch: pytest.MonkeyPatch, address: str
+) -> None:
+    reading = Mock(wraps=exposure.find_publications)
+    monkeypatch.setattr(exposure, "find_publications", reading)
+    assert filled.get("/v1/search", params={"q": address}).json()["withdrawn"] is None
+    assert reading.call_count == 0
+
+    filled.cluster.vote("192.0.2.11", False, "ns1", "ns2")
+    assert filled.get("/v1/search", params={"q": "192.0.2.11"}).json()["withdrawn"] is not None
+
+
+def add_services(api: Api, count: int) -> None:
+    for number in range(count):
+        api.cluster.do(PutService(service("192.0.2.1", "192.0.2.2", fqdn=from_text(f"s{number}.example.org"))))
+
+
+def test_search_parses_an_address_of_many_services_once(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    add_services(api, 30)
+    parsing = Mock(wraps=search._read_network)
+    monkeypatch.setattr(search, "_read_network", parsing)
+    assert len(api.get("/v1/search", params={"q": "192.0.2.2"}).json()["items"]) == 30
+    assert parsing.call_count < 10
+
+
+def test_list_of_zones_visits_each_service_once(api: Api) -> None:
+    for number in range(30):
+        api.cluster.do(PutZone(from_text(f"z{number}.example"), SETTINGS))
+    add_services(api, 30)
+    visits = []
+
+    class CountedServices(dict[Name, ServiceState]):
+        def items(self) -> Any:
+            visits.append(len(self))
+            return super().items()
+
+    api.cluster.state = replace(api.cluster.state, services=CountedServices(api.cluster.state.services))
+    assert "z29.example" in api.get("/zones").text
+    assert 0 < len(visits) < 5

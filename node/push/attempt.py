@@ -382,6 +382,9 @@ class TargetAttempt:
             progress.read_at = self._next_reading_at
         progress.failed = {key: error for key, error in progress.failed.items() if not is_compared(key)}
         progress.failed |= failed
+        # A zone that has left the target is only due for its removed records. Nobody could end a lasting refusal.
+        if not progress.urgent_tries and not self._target.covers(step.zone):
+            progress.failed = {}
         progress.pushed = self.plan
         progress.compared_at = now()
         if step.is_retry or step.since == 0 or not progress.list_refusals():

@@ -12,7 +12,7 @@ from node.push import pusher
 from node.push.pacing import now
 from node.push.settings import PusherSettings
 from node.state.apply.push_targets import TARGET
-from node.state.model.command import PutService
+from node.state.model.command import DeleteService, PutService
 from node.state.model.command_types import ControlPush
 from node.util.failures import Failures
 from node.zone.name import from_text
@@ -613,3 +613,46 @@ def test_protected_name_at_hetzner_is_reported_before_its_failover() -> None:
         await sync(nodes)
 
     run(account, 1, scenario)
+
+
+@pytest.mark.parametrize("count", [1, 2])
+@pytest.mark.parametrize(("has_removal", "status"), [(False, 404), (True, 404), (True, 400)])
+def test_refusing_zone_leaves_no_trace_after_it_has_left_the_target(
+    count: int, has_removal: bool, status: int
+) -> None:
+    account = ProviderAccount("desec")
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await sync(nodes)
+        account.break_requests(lambda _method, path: domain_text(0) in path, status)
+        nodes.log.vote(DEAD, up=False, fqdn=www_of(0))
+        if has_removal:
+            nodes.log.do(DeleteService(www_of(0)))
+        await until(lambda: list_problems(nodes) in (["push_partial"], ["push_failing"]), "refused", 600)
+        nodes.log.do(
+            TARGET.put(replace(nodes.log.state.targets["far"].spec, zones=(from_text(domain_text(1)),)))
+        )
+        await asyncio.sleep(600)
+        assert list_problems(nodes) == []
+        assert nodes.log.state.deliveries["far"].removed_records == ()
+        assert count == 1 or nodes.log.state.deliveries["far"].failed == 0
+        paths: list[str] = []
+        account.break_requests(lambda _method, path: bool(paths.append(path)), 404)
+        await asyncio.sleep(3600)
+        assert not [path for path in paths if domain_text(0) in path]
+
+    run(account, count, scenario)
+
+
+def test_zone_that_leaves_the_target_still_loses_its_deleted_service() -> None:
+    account = ProviderAccount("desec")
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await sync(nodes)
+        nodes.log.do(DeleteService(www_of(0)))
+        definition = nodes.log.state.targets["far"].spec
+        nodes.log.do(TARGET.put(replace(definition, zones=definition.zones[1:])))
+        await sync(nodes)
+
+    run(account, 2, scenario)
+    assert account.www_texts(0) == []

@@ -14,7 +14,11 @@ MANUAL_PAGES = {
     "docs/guides/upgrade.md": "Upgrade to a new version",
     "docs/reference/zones.md": "Zones",
 }
-_TIME = re.compile(r"\b(\d{4}-\d\d-\d\d)T(\d\d:\d\d:\d\d)(?:\.\d{3})?Z\b")
+_TIME = re.compile(
+    r'"(?:\\.|[^"\\])*"'
+    r"|(?:^|(?<=[ (]))(?<!such as )(?<!write )(\d{4}-\d\d-\d\d)T(\d\d:\d\d:\d\d)(?:\.\d{3})?Z\b"
+)
+"""A time that the node tells. One in quotes or within a word is a user's data, and an example must stay valid input."""
 _PHRASES = {
     r"let the service replace it: qdns service create --replace": 'tick "Replace existing records"',
     r"let the new record replace the other one: qdns record set --replace": "edit or delete the other record",
@@ -59,7 +63,7 @@ _COMMANDS = {
 
 def word_for_page(text: str) -> str:
     """Return a message of the node as a page shows it."""
-    text = _TIME.sub(r"\1 \2 UTC", text)
+    text = _TIME.sub(lambda match: f"{match[1]} {match[2]} UTC" if match[1] else match[0], text)
     for path, title in MANUAL_PAGES.items():
         text = text.replace(path, f"the manual's page “{title}”")
     if "--" not in text:

@@ -112,3 +112,15 @@ def test_manual_has_the_named_pages(path: str, title: str) -> None:
 )
 def test_wording(message: str, shown: str) -> None:
     assert word_for_page(message) == shown
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        'a.test has TXT "valid until 2027-01-09T22:24:41Z"',
+        "'2027-01-09T22:24:41Z' is not a valid name",
+        "since=2027-13-09T22:24:41Z is not a time, such as 2026-11-22T14:00:00Z",
+    ],
+)
+def test_times_of_users_and_examples_stay(message: str) -> None:
+    assert word_for_page(message) == message

@@ -27,7 +27,7 @@ def trusting_context(ca: Path | str | None) -> ssl.SSLContext:
 
 @lru_cache(maxsize=4)
 def _cached_context(ca: Path | None, _changed_ns: int) -> ssl.SSLContext:
-    return new_client_context(ca)
+    return _new_client_context(ca)
 
 
 def system_context() -> ssl.SSLContext:
@@ -38,8 +38,7 @@ def system_context() -> ssl.SSLContext:
     return context
 
 
-def new_client_context(ca: Path | None) -> ssl.SSLContext:
-    """Like ``trusting_context``, but the caller may change the result."""
+def _new_client_context(ca: Path | None) -> ssl.SSLContext:
     if ca is None:
         return system_context()
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -67,7 +66,7 @@ def client_context(files: CertificateFiles | None) -> ssl.SSLContext:
 
     With ``files.ca`` it trusts this CA alone and shows our certificate; else it trusts the CAs of the system.
     """
-    context = new_client_context(files.ca if files else None)
+    context = _new_client_context(files.ca if files else None)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.set_alpn_protocols(list(DOT))
     if files is not None and files.ca is not None:

@@ -2,17 +2,16 @@
 
 import ssl
 import time
-from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from node.certificates.client import new_client_context, refused_certificate
+from node.certificates.client import refused_certificate, trusting_context
 from node.certificates.files import read_certificates
 from node.util.paths import is_dir
 from raft.consensus.clocks import AGREEMENT_S
-from raft.network.tls import NO_CHECK_TIME, shorten_handshake
+from raft.network.tls import NO_CHECK_TIME
 
 
 def node_context(ca: Path | str | None, now_ms: int) -> ssl.SSLContext:
@@ -21,10 +20,8 @@ def node_context(ca: Path | str | None, now_ms: int) -> ssl.SSLContext:
     The CAs of the system, or of a directory, are checked by the machine's clock.
     """
     now_s = now_ms / 1000
-    if ca is None:
-        return _cached_context(None, 0)
-    if abs(now_s - time.time()) <= AGREEMENT_S or is_dir(Path(ca)):
-        return _cached_context(Path(ca), Path(ca).stat().st_mtime_ns)
+    if ca is None or abs(now_s - time.time()) <= AGREEMENT_S or is_dir(Path(ca)):
+        return trusting_context(ca)
 
     class DateCheckingSocket(ssl.SSLSocket):
         def do_handshake(self, block: bool = False) -> None:
@@ -40,12 +37,4 @@ def node_context(ca: Path | str | None, now_ms: int) -> ssl.SSLContext:
             context.load_verify_locations(cadata=authority.public_bytes(Encoding.DER))
     context.verify_flags |= NO_CHECK_TIME
     context.sslsocket_class = DateCheckingSocket
-    shorten_handshake(context)
-    return context
-
-
-@lru_cache(maxsize=2)
-def _cached_context(ca: Path | None, _changed_ns: int) -> ssl.SSLContext:
-    context = new_client_context(ca)
-    shorten_handshake(context)
     return context

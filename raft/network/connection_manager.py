@@ -17,6 +17,8 @@ _ACCEPTS_PER_TURN: Final = 8
 _PAUSE_S: Final = 0.2
 _LISTEN_BACKLOG: Final = 128
 _IP_FREEBIND: Final = 15
+_SEGMENT_BYTES_MAX: Final = 1200
+"""With the headers, this fits into 1,280 bytes, which each IPv6 link must carry (RFC 8200 section 5)."""
 
 
 class Listener:
@@ -78,6 +80,7 @@ def _listening(host: str, port: int) -> socket.socket:
         with contextlib.suppress(OSError):
             listening.setsockopt(socket.IPPROTO_IP, _IP_FREEBIND, 1)
         listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        limit_segments(listening)
         listening.setblocking(False)
         listening.bind((host, port))
         listening.listen(_LISTEN_BACKLOG)
@@ -85,6 +88,14 @@ def _listening(host: str, port: int) -> socket.socket:
         listening.close()
         raise
     return listening
+
+
+def limit_segments(listening: socket.socket) -> None:
+    """Let the connections of a listening socket pass a tunnel that silently drops large packets.
+
+    TCP tells the limit to the side that connects, so it holds in both directions.
+    """
+    listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, _SEGMENT_BYTES_MAX)
 
 
 def _new_socket(host: str) -> socket.socket:

@@ -248,19 +248,9 @@ def _read_authorities(path: Path) -> list[x509.Certificate]:
         raise _unusable(f"the CA certificate {path}", error) from error
 
 
-def shorten_handshake(context: ssl.SSLContext) -> None:
-    """Make each step of the handshake fit into a packet of 1,400 bytes. OpenSSL's post-quantum default does not.
-
-    So a node behind a link that drops large packets can still learn that its data is outdated, and report that.
-    """
-    context.set_groups("X25519:P-256")
-    context.options &= ~ssl.OP_ENABLE_MIDDLEBOX_COMPAT  # this leaves 38 more bytes for the certificates
-
-
 def _new_context(protocol: int) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    shorten_handshake(context)
     context.check_hostname = False  # a node is identified by the URI in its certificate, not by its address
     context.verify_mode = ssl.CERT_REQUIRED
     if protocol == ssl.PROTOCOL_TLS_SERVER:

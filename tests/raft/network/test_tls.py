@@ -16,14 +16,7 @@ from raft.identity import NodeIdentity, peer_node
 from raft.network.certificates import KeyPair
 from raft.network.connection import Connection
 from raft.network.connection_manager import PENDING_CONNECTIONS_MAX
-from raft.network.tls import (
-    REVOKED_BYTES_MAX,
-    FileCredentials,
-    SecretCredentials,
-    TlsReloader,
-    fingerprint,
-    read_revoked,
-)
+from raft.network.tls import REVOKED_BYTES_MAX, TlsReloader, fingerprint, read_revoked
 from raft.network.tls_session import TlsSession
 from raft.settings import TlsFiles
 from tests.raft.transports import TransportNode, closing, node_of, until
@@ -73,23 +66,6 @@ async def reload(node: TransportNode) -> None:
     before = node.transport.credentials
     node.transport.reload()
     await until(lambda: node.transport.credentials is not before)
-
-
-@pytest.mark.parametrize("has_files", [False, True])
-def test_each_step_of_the_handshake_fits_into_a_small_packet(tmp_path: Path, has_files: bool) -> None:
-    """A link that drops large packets must not keep a node from learning that it is behind."""
-    files = CertificateFolder(tmp_path).issue_files("ns1")
-    credentials = FileCredentials(files, NS1) if has_files else SecretCredentials(bytes(32))
-    client = TlsSession(credentials, is_dialling=True)
-    server = TlsSession(credentials, is_dialling=False)
-    sizes = []
-    data = b""
-    for side in (client, server, client, server):
-        side.feed(data)
-        data = side.take_output()
-        sizes.append(len(data))
-    assert server.peer_certificate is not None
-    assert max(sizes) <= 1400 - 72, "a tunnel's usual MTU, without the headers of IPv6 and TCP"
 
 
 def test_revoked_certificate_ends_the_connection(tmp_path: Path) -> None:

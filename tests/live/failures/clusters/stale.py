@@ -32,26 +32,29 @@ runpy.run_module("node", run_name="__main__")
 
 
 @contextlib.contextmanager
-def _small_mtu(lab: Lab, node: int) -> Iterator[None]:
+def _small_mtu(lab: Lab, node: int, mtu: int) -> Iterator[None]:
     """Let the router drop the large packets to a node, without an ICMP error."""
 
     def run_nft(rules: str) -> None:
         subprocess.run(["ip", "netns", "exec", lab.router, "nft", rules], check=True)
 
     run_nft("add table ip mtu; add chain ip mtu path { type filter hook forward priority 0; }")
-    run_nft(f"add rule ip mtu path ip daddr {Lab.address(node)} meta length > 1400 drop")
+    run_nft(f"add rule ip mtu path ip daddr {Lab.address(node)} meta length > {mtu} drop")
     try:
         yield
     finally:
         run_nft("delete table ip mtu")
 
 
-@scenario("a tunnel drops the large packets to a node")
+@scenario("a tunnel drops even packets of 1,280 bytes")
 def large_packets_dropped(incident: Incident) -> None:
     incident.write("before-tunnel")
     leader, (stuck, other) = incident.cluster.leader_and_others()
-    with _small_mtu(incident.nodes.lab, stuck):
-        rdatas = [f'"{number:0250}"' for number in range(20)]
+    rdatas = [f'"{number:0250}"' for number in range(20)]
+    with _small_mtu(incident.nodes.lab, stuck, 1280):  # this one does no harm
+        incident.put(leader, "/v1/zones/example.org/rrsets/passes.example.org/TXT", {"rdatas": rdatas})
+        incident.write("through-tunnel", leader, stuck)
+    with _small_mtu(incident.nodes.lab, stuck, 1200):
         incident.put(leader, "/v1/zones/example.org/rrsets/large.example.org/TXT", {"rdatas": rdatas})
         incident.write("behind-tunnel", leader, other)
         incident.expect_answer("before-tunnel", "SERVFAIL", stuck)

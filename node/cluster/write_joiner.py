@@ -10,8 +10,9 @@ from itertools import batched, groupby
 from typing import NamedTuple
 
 from node.cluster.proposal_batch import ProposalBatch
-from node.cluster.write_queue import QUICK_BYTES_MAX
+from node.cluster.write_queue import QUICK_BYTES_MAX, is_postponed
 from node.state import joined_writes
+from node.state.model.command import decode
 from node.util import format_rules
 from raft.proposal import Committed, Outcome
 
@@ -50,7 +51,7 @@ class WriteJoiner:
                 self._submit(group[0].data, group[0].timeout_s, 0, group[0].waiter)
                 continue
             waiter: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-            waiter.add_done_callback(partial(_share_outcome, group))
+            waiter.add_done_callback(partial(self._share_outcome, group, waiter.get_loop().time()))
             data = joined_writes.join([write.data for write in group])
             self._submit(data, min(write.timeout_s for write in group), len(group) - 1, waiter)
 
@@ -62,12 +63,18 @@ class WriteJoiner:
     def _is_small_and_plain(self, data: bytes) -> bool:
         return len(data) <= QUICK_BYTES_MAX and joined_writes.read_plain_write(data, self._format()) is not None
 
-
-def _share_outcome(group: tuple[_Try, ...], done: "asyncio.Future[Outcome]") -> None:
-    outcome = done.result()
-    for number, write in enumerate(group):
-        own = outcome
-        if isinstance(outcome, Committed) and isinstance(outcome.result, tuple):  # else all are refused alike
-            own = Committed(outcome.index + 1 - len(group) + number, outcome.result[number])
-        if not write.waiter.done():
-            write.waiter.set_result(own)
+    def _share_outcome(self, group: tuple[_Try, ...], began_s: float, done: "asyncio.Future[Outcome]") -> None:
+        outcome = done.result()
+        for number, write in enumerate(group):
+            if write.waiter.done():
+                continue
+            own = outcome
+            if isinstance(outcome, Committed) and isinstance(
+                outcome.result, tuple
+            ):  # else all are refused alike
+                own = Committed(outcome.index + 1 - len(group) + number, outcome.result[number])
+            if is_postponed(own) and not decode(write.data).is_quick:  # the writes before it took too long
+                rest_s = began_s + write.timeout_s - done.get_loop().time()
+                self._submit(write.data, max(0.0, rest_s), 0, write.waiter)
+            else:
+                write.waiter.set_result(own)

@@ -27,13 +27,15 @@ from node.state.zone_queries import is_read_only
 from node.util import format_rules
 from node.zone.budget import ADMIN_STEPS_MAX, CHECKPOINT_STEPS, Budget
 from node.zone.dnssec.keys import NO_KEYRING, Keyring
-from node.zone.name import Name
-from node.zone.rrset import AAAA, ANY, CNAME, GENERATED_TYPES, MX, PTR, SRV, TXT, A
-from node.zone.zone import Replacement, with_split_change
+from node.zone.name import Name, is_wildcard, iter_ancestors, parent
+from node.zone.rrset import AAAA, ANY, CNAME, GENERATED_TYPES, MX, PTR, SRV, TXT, A, RRset
+from node.zone.zone import Replacement, Zone, measure_rrsets, with_split_change
 from raft.formats import FORMAT
 
 WRITES_MAX: Final = 24
 """No heartbeats are sent while an entry is applied. So many quick writes take less than one long entry may."""
+_STEPS_MAX: Final = WRITES_MAX * CHECKPOINT_STEPS
+"""An administrator's write is not quick. After so much work, it is postponed to an entry of its own."""
 _PREFIX: Final = b"\x06"
 """The format that added such entries. An ordinary entry goes on with a map, not a list."""
 _DHCID: Final = 49
@@ -129,15 +131,20 @@ def apply(
             outcomes += _apply_together(state, first_index + start, run, keyring)
         except _OneByOne:
             for number in range(start, start + max(1, len(run))):
-                outcomes.append(machine.apply(state, first_index + number, parts[number], newest, keyring))
+                write = writes[number]
+                is_quick = write is not None and write.entry.is_quick
+                if is_quick or sum([applied.steps for applied in outcomes]) <= _STEPS_MAX:
+                    outcomes.append(machine.apply(state, first_index + number, parts[number], newest, keyring))
+                else:
+                    outcomes.append(machine.postponed(state, first_index + number))
                 state = outcomes[-1].state
         state = outcomes[-1].state
 
     changed = merge_changes([applied.changed for applied in outcomes])
     assert changed is not None
     results = tuple([applied.result for applied in outcomes])
-    steps = sum(applied.steps for applied in outcomes)
-    return Applied(state, results[-1], changed, steps, joined_results=results)
+    steps = tuple([applied.steps for applied in outcomes])
+    return Applied(state, results[-1], changed, sum(steps), joined_results=results, joined_steps=steps)
 
 
 def _iter_runs(writes: list[PlainWrite | None]) -> Iterator[list[PlainWrite]]:
@@ -188,8 +195,8 @@ def _apply_together(
             changes.append(changed)
         outcomes = list(_finish_each(state, plans))
     limit_steps()  # only the sum is the same on all nodes, not the places of the checkpoints
-    whole = merge_changes([outcomes[-1].changed, *changes])
-    return [*outcomes[:-1], replace(outcomes[-1], changed=whole, steps=budget.steps)]
+    outcomes[-1] = replace(outcomes[-1], changed=merge_changes([outcomes[-1].changed, *changes]))
+    return [replace(applied, steps=budget.steps // len(writes)) for applied in outcomes]
 
 
 def _may_share_version(state: State, apex: Name) -> bool:
@@ -203,7 +210,7 @@ def _plan(draft: Draft, write: PlainWrite) -> _Plan:
     """Return what a write would change, or its refusal. The other writes leave its name alone, so this is final."""
     zone = draft.base.zones[write.command.zone]
     is_repeated = deduplication.find_earlier_result(draft.base, draft.index, write.entry) is not None
-    if is_repeated or write.name in zone.hint_followers or machine.bad_name(write.command) is not None:
+    if is_repeated or machine.bad_name(write.command) is not None or _is_followed(draft.base, zone, write.name):
         raise _OneByOne
     overlay = zones.apply_changes(draft, zone, write.command)
     if isinstance(overlay, Refused):
@@ -212,6 +219,22 @@ def _plan(draft: Draft, write: PlainWrite) -> _Plan:
     if not _PLAIN_TYPES.issuperset([type_ for _, type_ in overlay if type_ not in GENERATED_TYPES]):
         raise _OneByOne
     return _Plan(write, draft, [Replacement(*key, rrset, draft.index) for key, rrset in overlay.items()])
+
+
+def _is_followed(state: State, zone: Zone, name: Name) -> bool:
+    """Return whether automatic hints, a service or an ALIAS may depend on a name.
+
+    That must be known before the work, as following has a budget of its own. The watches are those of
+    ``node.state.host_targets.zone_changes``.
+    """
+    if name in zone.hint_followers:
+        return True
+    if (zone.name, "below") not in state.watchers:
+        return False
+    subtrees = [above for above in iter_ancestors(name) if len(above) > len(zone.name)]
+    if is_wildcard(name):
+        subtrees.append(parent(name))
+    return (name, "name") in state.watchers or any((above, "below") in state.watchers for above in subtrees)
 
 
 def _put_version(state: State, plans: list[_Plan], keyring: Keyring) -> tuple[State, Changed]:
@@ -243,14 +266,18 @@ def _put_version(state: State, plans: list[_Plan], keyring: Keyring) -> tuple[St
     # Push targets compare the index of a removed record with that of the zone's history.
     draft.index = max(indexes.values())
     draft.put_zone(with_split_change(zone, after, indexes), indexes)
-    _require_no_other_effect(draft, zone.name)
+    _require_no_other_effect(draft, zone.name, after.history[-1].removed)
     names = tuple(dict.fromkeys([(zone.name, rrset.name) for rrset in rrsets]))
     return draft.state, Changed(names=names, digests=((zone.name, after.digest - zone.digest),))
 
 
-def _require_no_other_effect(draft: Draft, apex: Name) -> None:
+def _require_no_other_effect(draft: Draft, apex: Name, removed: tuple[RRset, ...]) -> None:
     # One write must not make up for another one that a quota or a name server's protection would refuse.
+    # So what was removed still counts, with a name for each label that it can have.
     usage = quotas.zone_usage(draft.state, apex)
+    records, size = measure_rrsets(list(removed))
+    usage["records"] += records
+    usage["bytes"] += size + quotas.NAME_BYTES * sum([len(rrset.name) - len(apex) for rrset in removed]) // 2
     if find_touched_servers(draft) or quotas.find_excess(draft.state, apex, dict.fromkeys(usage, 0), usage):
         raise _OneByOne
     if any(step(draft) for step in machine.AFTER_COMMAND) or draft.is_refused or draft.event_count:

@@ -1,5 +1,6 @@
 """Joined writes have the effects that they would have one by one, except for the serial."""
 
+import asyncio
 import random
 from typing import Any
 
@@ -8,18 +9,23 @@ import dns.rdatatype
 import pytest
 from msgspec.structs import replace
 
+from node.cluster.cluster import Machine
+from node.cluster.write_joiner import WriteJoiner
 from node.dns.query import parse
 from node.dns.transfer import changes_since, ixfr
 from node.state import joined_writes, machine, snapshot
+from node.state.apply import hosts
 from node.state.apply.push_targets import TARGET
 from node.state.apply.quotas import QUOTA
 from node.state.model.command import ChangeZone, Command, Entry, PutService, PutZone, RequestId, encode
 from node.state.model.command_types import AddRdatas, DeleteRRset, Prerequisite, PutRRset, SignZone, Target
 from node.state.model.quota_types import Quota
 from node.state.state import Accepted, Applied, Refused, State
+from node.zone.budget import LIMITED_STEPS_MAX
 from node.zone.name import Name, from_text
 from node.zone.rrset import ANY, GENERATED_TYPES, SOA, A
 from node.zone.zone import Zone, deltas_since, digest_with, zone_at
+from raft.proposal import Committed
 from tests.support.state.hosts import put_alias
 from tests.support.state.machine import SETTINGS, ZONE, rrset, service
 from tests.support.state.signing import KEY, KEYRING, TIME_S, SigningCluster, findings
@@ -224,3 +230,70 @@ def test_entry_without_its_indexes_or_with_too_many_writes_is_refused(count: int
 
 def test_older_format_refuses_joined_writes() -> None:
     assert isinstance(apply_joined(replace(start(), format=5), encode_all(put("a"), put("b"))).result, Refused)
+
+
+def test_later_deletion_makes_no_room_in_the_quota() -> None:
+    records = start().zones[ZONE].record_count
+    state = start(QUOTA.put(Quota("zone", "example.org", (("records", records),))))
+    deletion = ChangeZone(ZONE, (DeleteRRset(from_text("target", ZONE), A),))
+    results = apply_joined(state, encode_all(put("a"), deletion)).joined_results
+    assert [type(result) for result in results] == [Refused, Accepted]
+
+
+def start_with_followers(target: str) -> State:
+    names = (from_text(f"alias{number}", ZONE) for number in range(40))
+    return start(put("*.w"), *(put_alias(name, ZONE, f"{target}.example.org") for name in names))
+
+
+@pytest.mark.parametrize(("label", "target"), [("target", "target"), ("*.w", "x.w"), ("y.x.w", "x.w")])
+def test_quick_writes_do_no_more_work_if_joined(
+    label: str, target: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The followers of a name have a budget of their own, which no client would pay for."""
+    state = start_with_followers(target)
+    refreshed = []
+    refresh = hosts.refresh_hosts
+    monkeypatch.setattr(hosts, "refresh_hosts", lambda *arguments: refreshed.append(refresh(*arguments)))
+    parts = [
+        encode(Entry(command, 2_000, has_small_budget=True, is_quick=True))
+        for command in (put(label, "192.0.2.2"), put("b"))
+    ]
+    machine.apply(state, state.index + 1, parts[0])
+    alone = len(refreshed)
+    assert alone
+    apply_joined(state, parts)
+    assert len(refreshed) == 2 * alone
+
+
+def test_costly_writes_get_their_own_entries() -> None:
+    """No heartbeats are sent within an entry. The quick write at the end must not lose its turn."""
+    state = start_with_followers("target")
+    parts = encode_all(*(put("target", f"192.0.2.{number}") for number in range(2, 25)))
+    parts.append(encode(Entry(put("a"), 2_000, has_small_budget=True, is_quick=True)))
+    steps = []
+
+    def submit(data: bytes, _timeout_s: float, spacers: int, waiter: Any) -> None:
+        nonlocal state
+        applied = joined_writes.apply(state, state.index + 1 + spacers, data)
+        state = applied.state
+        steps.append(applied.steps)
+        waiter.set_result(Committed(state.index, applied.joined_results or applied.result))
+
+    async def propose() -> list[Any]:
+        joiner = WriteJoiner(submit, lambda: state.format)
+        return await asyncio.gather(*(joiner.propose(part, 1.0) for part in parts))
+
+    first_index = state.index + 1
+    outcomes = asyncio.run(propose())
+    assert max(steps) < LIMITED_STEPS_MAX // 2
+    assert {type(outcome.result) for outcome in outcomes} == {Accepted}
+    assert outcomes[-1].index == first_index + 23
+    assert state.zones[ZONE].get(from_text("target", ZONE), A) == rrset("target", "A", "192.0.2.24")
+
+
+def test_each_write_pays_for_its_own_work() -> None:
+    replica = Machine(lambda _changed: None)
+    replica.state = start_with_followers("target")
+    index = replica.state.index + 2
+    replica.apply(index, joined_writes.join(encode_all(put("target", "192.0.2.2"), put("a"))))
+    assert replica.costs_s[index - 1] > 10 * replica.costs_s[index]

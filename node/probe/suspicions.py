@@ -90,7 +90,9 @@ class Suspicions:
 
     def count_result(self, probe: EndpointProbe, result: ProbeResult, now_s: float) -> None:
         """Let an endpoint count the result of a probe that ran, and raise or end suspicions."""
+        probe.refusals_in_a_row = probe.refusals_in_a_row + 1 if result.is_refused else 0
         if self._sweeps.note_result(probe, result):
+            probe.before_suspicion = None
             for _ in range(probe.config.fall):
                 probe.count_result(result, now_s)
         elif result.up:
@@ -110,22 +112,21 @@ class Suspicions:
         if probe.before_suspicion is not None and probe.streak.bad + 1 >= probe.config.fall:
             probe.before_suspicion = None
             probe.is_down_early = True
-            if not self._may_probe_early(probe):  # rule 4
+            is_quick = (
+                result.latency_ms / 1000 < probe.config.recheck_s
+            )  # two slow failures are no quick restart
+            if is_quick and not self._may_probe_early(probe):  # rule 4
                 return
-
-        was_accepting = probe.connection_streak.vote is True
         probe.count_result(result, now_s)
-        if was_accepting and probe.connection_streak.vote is False and result.is_refused:
-            probe.is_down_early |= self._sweeps.begin(probe)
 
     def _suspect(self, probe: EndpointProbe, *, is_refused: bool) -> bool:
         """Mark an endpoint as suspected; return False if it is already."""
         now_s = self._clock_s()
+        if is_refused and (server := self._servers.find(probe)) is not None:
+            server.suspected_until_s = now_s + SUSPICION_S
         if now_s < probe.suspected_until_s:
             return False
         probe.suspected_until_s = now_s + SUSPICION_S
-        if is_refused and (server := self._servers.find(probe)) is not None:
-            server.suspected_until_s = probe.suspected_until_s
         return True
 
     def _tell(self, suspicion: Suspicion) -> None:

@@ -1,10 +1,11 @@
 """Takes a web server out of all its services when it has stopped, and brings it back, without waiting for their turns.
 
-1. When an endpoint has been refused ``fall`` times, the node probes the server's other endpoints. This is a *sweep*.
-   The server has then refused connections for as long as a failure must last, so one more refusal is enough for each.
-2. When the server passes a probe again, a second sweep probes the endpoints that the first one has voted down.
-3. Only a few probes of a sweep run at once, and it ends at the first result that does not fit. So a server that has
-   just restarted never gets the probes of all its services together.
+1. When an endpoint has been refused ``fall`` times in a row, the server has refused connections for as long as a
+   failure must last. Until it accepts one again, a single refusal is enough for a down vote on its other endpoints.
+2. The node then probes these endpoints. This is a *sweep*.
+3. When the server passes a probe after a refusal, another sweep probes its endpoints that are down.
+4. Only a few probes of a sweep run at once, and it ends at the first result that does not fit. So a server that has
+   just restarted is not sent the probes of all its services together.
 
 Each node sweeps by itself. ``node.probe.suspicions`` makes them begin together.
 """
@@ -21,20 +22,25 @@ from node.probe.web_servers import WebServer, WebServers
 REFUSED_AT_ONCE = 8
 """With a round trip of 30 ms, that takes a server out of 500 services in two seconds."""
 PASSING_AT_ONCE = 2
+_LOOKOUTS_MAX = 3
+"""Number of a stopped server's endpoints that look for its return. One is too few, as it may be deleted."""
 
 
 @dataclass(slots=True)
-class Sweep:
-    """The endpoints of a server that are probed early."""
+class _Outage:
+    """What follows from the last time that a server refused a connection."""
 
-    is_return: bool
-    waiting: deque[EndpointProbe]
+    is_over: bool = False
+    proven_s: float | None = None
+    """Rule 1: for how long the server has refused; None before that counts, and after it has accepted a connection."""
+    lookouts: int = 0
+    waiting: deque[EndpointProbe] = field(default_factory=deque)
     running: set[EndpointProbe] = field(default_factory=set)
-    voted_down: list[EndpointProbe] = field(default_factory=list)
+    """These two are its sweep."""
 
 
 class Sweeps:
-    """The sweeps of this node. Each lasts until the next one of its server."""
+    """The sweeps of this node."""
 
     def __init__(
         self,
@@ -46,62 +52,76 @@ class Sweeps:
         self._servers = servers
         self._may_probe_early = may_probe_early
         self._probe_now = probe_now
-        self._sweeps: WeakKeyDictionary[WebServer, Sweep] = WeakKeyDictionary()
-
-    def begin(self, refused: EndpointProbe) -> bool:
-        """Rule 1. Return False if the server has no other endpoints, or was swept since it last passed a probe."""
-        server = self._servers.find(refused)
-        if server is None or len(server.probes) == 1:
-            return False
-        if server in self._sweeps and not self._sweeps[server].is_return:
-            return False
-        proven_s = _lasts_s(refused.config)
-        others = (
-            probe for probe in server.probes if probe is not refused and _lasts_s(probe.config) <= proven_s
-        )
-        # In the same order on all nodes, so that their votes on a service meet.
-        waiting = deque(sorted(others, key=lambda probe: (probe.fqdn, probe.address)))
-        self._start(server, Sweep(is_return=False, waiting=waiting))
-        return True
+        self._outages: WeakKeyDictionary[WebServer, _Outage] = WeakKeyDictionary()
 
     def note_result(self, probe: EndpointProbe, result: ProbeResult) -> bool:
-        """Go on with the sweep of the server; return whether this result is enough for a down vote (rule 1)."""
+        """Begin, continue or end a sweep; return whether this result is enough for a down vote (rule 1)."""
         server = self._servers.find(probe)
-        sweep = None if server is None else self._sweeps.get(server)
-        if server is None or sweep is None:
+        if server is None or len(server.probes) == 1:
             return False
-        if result.up and not sweep.is_return:
-            self._start(server, Sweep(is_return=True, waiting=deque(sweep.voted_down)))
-            return False
-        if probe not in sweep.running:
+        outage = self._outages.get(server)
+        # One endpoint may be refused for weeks, for example at the port of its redirect.
+        if result.is_refused and probe.refusals_in_a_row == 1 and (outage is None or outage.is_over):
+            outage = self._outages[server] = _Outage()
+        if outage is None:
             return False
 
-        sweep.running.remove(probe)
-        fits = result.connected if sweep.is_return else result.is_refused
-        if not fits:
-            sweep.waiting.clear()
-        self._advance(sweep)
-        is_enough = fits and not sweep.is_return and self._may_probe_early(probe)
-        if is_enough:
-            sweep.voted_down.append(probe)
+        if outage.is_over:
+            self._continue(outage, probe, fits=result.connected and not result.is_refused)
+            return False
+        if result.up:
+            self._outages[server] = outage = _Outage(is_over=True)
+            self._begin(outage, server, probe)
+            return False
+        self._continue(outage, probe, fits=result.is_refused)
+        if not result.is_refused:
+            outage.proven_s = None
+            return False
+
+        is_enough = self._is_confirmed(outage, probe)
+        if outage.proven_s is None and probe.refusals_in_a_row == probe.config.fall:
+            outage.proven_s = _lasts_s(probe.config)
+            probe.is_down_early = True
+            self._begin(outage, server, probe)
+        elif is_enough and outage.lookouts < _LOOKOUTS_MAX:
+            outage.lookouts += 1
+            probe.is_down_early = True
         return is_enough
 
-    def _start(self, server: WebServer, sweep: Sweep) -> None:
-        self._sweeps[server] = sweep
-        self._advance(sweep)
+    def _is_confirmed(self, outage: _Outage, probe: EndpointProbe) -> bool:
+        """Return whether one refusal would be enough for this endpoint."""
+        if outage.proven_s is None or _lasts_s(probe.config) > outage.proven_s:
+            return False
+        return probe.streak.vote is True and self._may_probe_early(probe)
 
-    def _advance(self, sweep: Sweep) -> None:
-        at_once = PASSING_AT_ONCE if sweep.is_return else REFUSED_AT_ONCE
-        while sweep.waiting and len(sweep.running) < at_once:
-            probe = sweep.waiting.popleft()
-            if probe.needs_recheck:  # it is on its way already
-                continue
-            if sweep.is_return:
-                is_wanted = probe.streak.vote is False
+    def _begin(self, outage: _Outage, server: WebServer, first: EndpointProbe) -> None:
+        # In the same order on all nodes, so that their votes on a service meet. Limited clients may have to wait.
+        others = (probe for probe in server.probes if probe is not first)
+        outage.waiting = deque(
+            sorted(others, key=lambda probe: (probe.share_zone is not None, probe.fqdn, probe.address))
+        )
+        self._advance(outage)
+
+    def _continue(self, outage: _Outage, probe: EndpointProbe, *, fits: bool) -> None:
+        if probe in outage.running:
+            outage.running.remove(probe)
+            if not fits:
+                outage.waiting.clear()
+        if outage.waiting:
+            self._advance(outage)
+
+    def _advance(self, outage: _Outage) -> None:
+        outage.running = {probe for probe in outage.running if not probe.is_removed}
+        at_once = PASSING_AT_ONCE if outage.is_over else REFUSED_AT_ONCE
+        while outage.waiting and len(outage.running) < at_once:
+            probe = outage.waiting.popleft()
+            if outage.is_over:
+                is_wanted = probe.streak.vote is False and probe.has_failed
+                probe.is_down_early |= is_wanted  # its application may need longer than the web server
             else:
-                is_wanted = probe.streak.vote is True and self._may_probe_early(probe)
+                is_wanted = self._is_confirmed(outage, probe)
             if is_wanted and self._probe_now(probe):
-                sweep.running.add(probe)
+                outage.running.add(probe)
 
 
 def _lasts_s(config: ProbeConfig) -> float:

@@ -62,7 +62,7 @@ class WebServers:
         """Learn which server answers for an endpoint. ``probe.last`` is still the previous result."""
         server = self._by_probe.get(probe)
         if not result.up:
-            if server is not None and result.tried and not result.connected and not probe.has_failed:
+            if server is not None and (result.is_refused or not result.answered) and not probe.has_failed:
                 server.experience = Experience()  # another program may listen there next
             return
 

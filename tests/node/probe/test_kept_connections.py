@@ -10,7 +10,7 @@ import pytest
 from node.config.schema import ChecksTable
 from node.health.check import Check
 from node.health.flap_damping import Failback
-from node.probe import kept_connections
+from node.probe import checks, kept_connections
 from node.probe.endpoint_probe import EndpointProbe, config_of
 from node.probe.prober import Prober
 from node.probe.protocols.http import REST_BYTES_MAX
@@ -235,6 +235,19 @@ def test_server_that_fails_only_with_keep_alive_stays_up():
     is_up, requests = asyncio.run(main())
     assert is_up
     assert sum(b"Connection: close" not in request for request in requests) == 2
+
+
+@pytest.mark.parametrize(("sent", "is_refused"), [(b"", True), (b"HTTP/1.1 2", False)])
+def test_connection_that_ends_before_any_byte_counts_as_refused(sent, is_refused):
+    async def handler(reader, writer):
+        await read_head(reader)
+        writer.write(sent)
+
+    async def main():
+        async with listening(handler) as server:
+            return await checks.run(Check("http", server.port), b"\0", A, 30.0)
+
+    assert asyncio.run(main()).is_refused is is_refused
 
 
 def test_slow_probe_frees_the_server():

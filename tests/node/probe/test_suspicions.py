@@ -23,6 +23,7 @@ C = "192.0.2.3"
 WWW = from_text("www.example.test")
 KEEPABLE = replace(UP, connected=True, last_request=LastRequest(0, 80))
 BAD_GATEWAY = ProbeResult(False, 3, "HTTP 502", True, connected=True)
+RESET = ProbeResult(False, 0, "connection reset", True, connected=True, is_cut_off=True)
 HOUR_MS = 3_600_000
 
 
@@ -270,6 +271,33 @@ def test_restarted_server_gets_few_probes_at_once_and_returns_everywhere(for_s):
     assert len({vote.fqdn for vote in down_votes(world)}) > REFUSED_AT_ONCE
     assert world.running_max <= len(NODES) * 2 * REFUSED_AT_ONCE  # with rechecks
     assert all(A in stored.published for stored in world.state.services.values())
+
+
+RETURNS = {
+    "second outage": [(REFUSED, 1.5), (KEEPABLE, 1.0), (REFUSED, 0.9)],
+    "applications start later": [(REFUSED, 1.5), (BAD_GATEWAY, 3.0)],
+    "first probe is reset": [(RESET, 0.01), (REFUSED, 1.5)],
+}
+
+
+@pytest.mark.parametrize("phases", RETURNS.values(), ids=RETURNS)
+@pytest.mark.parametrize("deletes_first_service", [False, True])
+def test_swept_endpoints_return(phases, deletes_first_service):
+    world = many_sites(30)
+
+    async def script():
+        end_connection(world, A)
+        for result, for_s in phases:
+            world.answers[A] = result
+            await asyncio.sleep(for_s)
+        if deletes_first_service:
+            world.put(service("www", B, C, interval_ms=HOUR_MS))
+        world.answers[A] = KEEPABLE
+        await asyncio.sleep(20)
+
+    run(world, script)
+    assert len({vote.fqdn for vote in down_votes(world)}) == 31
+    assert all(A in stored.published for fqdn, stored in world.state.services.items() if fqdn != WWW)
 
 
 def test_service_that_wants_a_longer_failure_is_not_swept():

@@ -112,9 +112,8 @@ class Suspicions:
         if probe.before_suspicion is not None and probe.streak.bad + 1 >= probe.config.fall:
             probe.before_suspicion = None
             probe.is_down_early = True
-            is_quick = (
-                result.latency_ms / 1000 < probe.config.recheck_s
-            )  # two slow failures are no quick restart
+            # Two slow failures are no quick restart.
+            is_quick = now_s - probe.started_s < probe.config.recheck_s
             if is_quick and not self._may_probe_early(probe):  # rule 4
                 return
         probe.count_result(result, now_s)

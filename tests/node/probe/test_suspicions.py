@@ -259,8 +259,10 @@ def test_restarted_server_gets_few_probes_at_once_and_returns_everywhere(for_s):
 
     async def script():
         world.delay_s[A] = 0.03
-        world.answers[A] = REFUSED
+        world.answers[A] = RESET
         end_connection(world, A)
+        await asyncio.sleep(0.01)
+        world.answers[A] = REFUSED
         await asyncio.sleep(for_s)
         world.delay_s[A] = 0.5
         world.answers[A] = KEEPABLE
@@ -269,7 +271,7 @@ def test_restarted_server_gets_few_probes_at_once_and_returns_everywhere(for_s):
 
     run(world, script)
     assert len({vote.fqdn for vote in down_votes(world)}) > REFUSED_AT_ONCE
-    assert world.running_max <= len(NODES) * 2 * REFUSED_AT_ONCE  # with rechecks
+    assert world.running_max <= len(NODES) * 3 * REFUSED_AT_ONCE  # with those that other votes have caused
     assert all(A in stored.published for stored in world.state.services.values())
 
 

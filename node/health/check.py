@@ -379,7 +379,7 @@ class Check(Spec, frozen=True):
         Key(
             "keep an idle connection to the server, to [notice a crash at once](health.md#kept-connections)",
             label="Keep a connection open",
-            hint="Its end shows at once that the server may have crashed",
+            hint="Notices a crash at once, and uses one idle connection of the server",
             since=6,
             public=True,
         ),

@@ -5,8 +5,9 @@
    they wait for a recheck, so all rechecks run side by side. A lost message only costs time.
 3. One passed recheck clears such an early failure: all nodes have met the same restart, and a second one must not make
    them all vote down.
-4. ``node.probe.substitutes`` says which endpoints may be probed early. If that has changed by the time of the recheck,
-   as when all servers restart together, that probe does not count, and the vote takes one more.
+4. ``node.probe.substitutes`` says which endpoints may be probed early. When all servers fail together, one whose
+   substitutes are in doubt is probed only after the time of a quick restart. If the doubt comes after its first probe,
+   its recheck does not count, and the vote takes one more.
 5. An endpoint that was voted down early is probed again after pauses that double, so that it also returns early.
 
 ``node.probe.sweeps`` does the same for the other services of a server.
@@ -55,26 +56,34 @@ class Suspicions:
         find: Callable[[Name, str], EndpointProbe | None],
         servers: WebServers,
         substitutes: Substitutes,
-        probe_now: Callable[[EndpointProbe], bool],
+        probe_in: Callable[[EndpointProbe, float], bool],
         tell_others: Callable[[bytes], None],
         clock_s: Callable[[], float],
     ) -> None:
-        """``tell_others`` gets what the other nodes must ``receive``. For ``probe_now``, see ``Sweeps``."""
+        """``tell_others`` gets what the other nodes must ``receive``.
+
+        ``probe_in`` lets a probe begin within some seconds, and returns whether it had to be moved for that.
+        """
         self._find = find
         self._servers = servers
         self._may_probe_early = substitutes.may_probe_early
-        self._probe_now = probe_now
+        self._is_worth_watching = substitutes.is_worth_watching
+        self._probe_in = probe_in
         self._tell_others = tell_others
         self._clock_s = clock_s
-        self._sweeps = Sweeps(servers, substitutes.may_probe_early, probe_now)
+        self._sweeps = Sweeps(servers, substitutes.may_probe_early, lambda probe: probe_in(probe, 0.0))
         self._untold: list[Suspicion] = []
 
     def probe_early(self, probe: EndpointProbe) -> None:
         """Probe a suspected endpoint now, if that is allowed."""
         # An early recheck could count one short restart as two failures.
-        is_allowed = probe.streak.vote is True and not probe.needs_recheck and self._may_probe_early(probe)
-        if is_allowed and self._probe_now(probe):
-            probe.before_suspicion = probe.streak, probe.connection_streak
+        if probe.streak.vote is not True or probe.needs_recheck:
+            return
+        if self._may_probe_early(probe):
+            if self._probe_in(probe, 0.0):
+                probe.before_suspicion = probe.streak, probe.connection_streak
+        elif self._is_worth_watching(probe):  # rule 4
+            self._probe_in(probe, max(probe.config.fall, 2) * probe.config.recheck_s)
 
     def receive(self, message: bytes) -> None:
         """Follow the suspicions of another node."""

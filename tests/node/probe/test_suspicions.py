@@ -166,9 +166,6 @@ CAREFUL = {
     "timed failback": [service("www", A, B, failback=Failback("after", 60_000))],
     "flap limit": [service("www", A, B, flap_limit=FlapLimit(3, 600_000))],
     "fail-open": [service("www", A, B, fail_open=FailOpen(2, "endpoints"))],
-    "substitute that others probe": [
-        msgspec.structs.replace(service("www", A, B), endpoints=(Endpoint(A), Endpoint(B, probe_from=("ns3",))))
-    ],
     "only endpoint": [service("www", A)],
     "last IPv4 endpoint": [service("www", A, "2001:db8::1")],
     "pool": [service("www", A, B), service("outer", "www.example.test", C, failback=Failback("manual"))],
@@ -185,6 +182,13 @@ def test_endpoint_is_not_probed_early_if_its_failure_would_last_or_page(services
     world = World(*(msgspec.structs.replace(each, interval_ms=HOUR_MS) for each in services))
     run(world, lambda: restart(world, A, for_s=1.9))
     assert probe_times(world, A) == []
+
+
+def test_endpoint_whose_substitute_only_others_probe_outlasts_a_restart():
+    endpoints = Endpoint(A), Endpoint(B, probe_from=("ns3",))
+    world = World(msgspec.structs.replace(service("www", interval_ms=HOUR_MS), endpoints=endpoints))
+    run(world, lambda: restart(world, A, for_s=1.9))
+    assert down_votes(world) == []
 
 
 def test_last_endpoint_that_is_up_is_not_probed_early():
@@ -214,13 +218,16 @@ def test_restart_of_all_servers_under_two_seconds_is_no_outage(addresses, offset
     assert "service.down" not in kinds_of_events(world)
 
 
-def test_crash_of_all_servers_is_no_slower_than_without_suspicions():
-    world = World(service("www", A, B))
+@pytest.mark.parametrize("interval_ms", [2_000, HOUR_MS])
+@pytest.mark.parametrize("pause_s", [0.0, 0.01])
+def test_crash_of_all_servers_is_found_at_any_interval(interval_ms, pause_s):
+    world = World(service("www", A, B, interval_ms=interval_ms))
 
     async def script():
         began_s = now_s()
         world.answers |= dict.fromkeys((A, B), REFUSED)
         end_connection(world, A, "ns1")
+        await asyncio.sleep(pause_s)
         end_connection(world, B, "ns2")
         await until(lambda: world.state.services[WWW].is_down)
         return now_s() - began_s

@@ -6,6 +6,8 @@ import pkgutil
 import sys
 from pathlib import Path
 
+from scripts.bench.support.progress import reporting
+
 
 def benchmark_names() -> list[str]:
     modules = pkgutil.iter_modules([str(Path(__file__).parent)])
@@ -21,7 +23,8 @@ def main(words: list[str]) -> int:
         module.add_arguments(command)
         command.set_defaults(run=module.run)
     arguments = parser.parse_args(words or ["dns"])
-    return int(arguments.run(arguments))
+    with reporting(arguments.command):
+        return int(arguments.run(arguments))
 
 
 if __name__ == "__main__":

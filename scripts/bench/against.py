@@ -20,6 +20,7 @@ from scripts.bench.raft import number_text
 from scripts.bench.support import dns_load
 from scripts.bench.support.commits import build_tree, export_commit
 from scripts.bench.support.process_usage import memory_mb, processor_s
+from scripts.bench.support.progress import counted
 from scripts.bench.support.raft_quorumdns import ROOT, OursHttp
 
 ROWS = ("idle", "writes", "updates", "queries", "restart")
@@ -150,7 +151,7 @@ def run(arguments: argparse.Namespace) -> int:
             build_tree(tree)
         comparison = Comparison(other_tree, arguments.rounds, arguments.seconds)
         try:
-            for row in arguments.rows:
+            for row in counted(arguments.rows, "row"):
                 began_s = time.monotonic()
                 with tempfile.TemporaryDirectory(dir=other_tree.parent) as home:
                     asyncio.run(getattr(comparison, row)(Path(home)))

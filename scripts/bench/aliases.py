@@ -10,6 +10,7 @@ import dns.message
 import dns.query
 
 from scripts.bench.support import dns_load, dns_servers
+from scripts.bench.support.progress import counted
 from tests.support.process import Process
 
 NAMES = 1_000
@@ -31,7 +32,7 @@ def run(arguments: argparse.Namespace) -> int:
             if not dns.query.udp(question, "127.0.0.1", 30, node.port).answer:
                 raise SystemExit("the ALIAS has no address")
             server = dns_servers.Server("ours", node.port, 0, node.process, folder)
-            for _ in range(arguments.rounds):
+            for _ in counted(range(arguments.rounds), "round"):
                 for type_, times in times_us.items():
                     times.append(measure(server, folder / type_, arguments.seconds))
     for type_, times in times_us.items():

@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from statistics import median
 
+from scripts.bench.support.progress import counted
 from tests.support.anycast import ADDRESS, Anycast, anycast_cluster, missing
 from tests.support.netns import run_ip
 from tests.support.wait import wait_until
@@ -96,9 +97,9 @@ def run(arguments: argparse.Namespace) -> int:
         print(reason, file=sys.stderr)
         return 1
     with tempfile.TemporaryDirectory() as folder, anycast_cluster(Path(folder)) as anycast:
-        for failure in (killed, hanging, cut_off):
+        for failure in counted((killed, hanging, cut_off), "failure"):
             times_s = []
-            for _ in range(arguments.rounds):
+            for _ in counted(range(arguments.rounds), "round"):
                 wait_announced(anycast)
                 time.sleep(random.random())  # failures come at any point between two checks
                 with failure(anycast):

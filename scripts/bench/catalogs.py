@@ -18,6 +18,7 @@ from node.dns.sockets import ListenAddress
 from node.dns.tsig import SharedKey, sign_request
 from node.zone.name import Name, from_text
 from scripts.bench.support.process_usage import processor_s
+from scripts.bench.support.progress import counted
 from tests.support.catalog_secondaries import ALLOW_KEY, CATALOG, CatalogSecondary, qdns, running
 from tests.support.netns import Lab
 from tests.support.nodes import Nodes, three_nodes
@@ -90,7 +91,7 @@ def measure_zones(nodes: Nodes, leader: str, arguments: argparse.Namespace) -> N
     with running(servers):
         _served_after_s(servers, ["example.org"], 0)
         rounds = []
-        for number in range(5):
+        for number in counted(range(5), "round"):
             start_s = time.monotonic()
             _create(leader, f"single{number}.test")
             rounds.append(_served_after_s(servers, [f"single{number}.test"], start_s))

@@ -28,6 +28,7 @@ from netaddr import IPSet
 
 from scripts.bench.dns import show
 from scripts.bench.support import dns_load, dns_servers
+from scripts.bench.support.progress import counted
 from tests.support.process import Process
 
 GROUPS = {"eu": "DE,FR,GB,NL,IT,ES,PL,SE", "us": "US,CA,MX,BR", "asia": "CN,JP,KR,IN,SG,AU"}
@@ -58,8 +59,8 @@ def run(arguments: argparse.Namespace) -> int:
             start = ours if name == "ours" else other
             servers.append(stack.enter_context(start(name, folder, database)))
         answers = {server.name: ask_all(server.port, "g", clients) for server in servers}
-        for _ in range(arguments.rounds):
-            for server in servers:
+        for _ in counted(range(arguments.rounds), "round"):
+            for server in counted(servers, "server"):
                 measure(server, Path(home), clients, arguments.seconds, results.setdefault(server.name, {}))
     show(results)
     first = answers[servers[0].name]

@@ -10,6 +10,7 @@ import tempfile
 from pathlib import Path
 
 from scripts.bench.support import dns_load, dns_servers
+from scripts.bench.support.progress import counted
 from tests.live.interop.signing import signed
 
 KINDS = {
@@ -81,13 +82,13 @@ def run(arguments: argparse.Namespace) -> int:
                 dns_servers.start(name, zone, folder / name, arguments.workers, serving) for name in names
             )
             warm_ups = [(kind, opt) for kind, opt in kinds.values() if kind in ("mixed", "spelled")]
-            for server in servers:  # caches are filled before anything counts
+            for server in counted(servers, "warm-up"):  # caches are filled before anything counts
                 for kind, opt in warm_ups:
                     port = server.port_for(over)
                     dns_load.saturate(port, folder / kind, 1.0, opt=opt, core=generator, over=over)
-            for number in range(arguments.rounds):
+            for number in counted(range(arguments.rounds), "round"):
                 turned = servers[number % len(servers) :] + servers[: number % len(servers)]
-                for server in turned:
+                for server in counted(turned, "server"):
                     measure(server, folder, arguments, generator, results.setdefault(server.name, {}))
             for server in servers:
                 results[server.name]["memory, MiB"] = [server.memory_mib()]
@@ -112,7 +113,7 @@ def weigh(arguments: argparse.Namespace, cores: set[int]) -> None:
     results: dict[str, dict[str, list[float]]] = {}
     with tempfile.TemporaryDirectory(prefix="bench-dns-") as home:
         zone = write_zone(Path(home), arguments)
-        for name in arguments.servers.split("|"):
+        for name in counted(arguments.servers.split("|"), "server"):
             server = dns_servers.start(name, zone, Path(home) / name, arguments.workers, cores)
             results[name] = {f"{arguments.names:,} addresses: memory, MiB": [server.memory_mib()]}
             server.stop()
@@ -129,7 +130,7 @@ def measure(
     """Add one round's figures of a server."""
     over = arguments.over
     port = server.port_for(arguments.over)
-    for name, (kind, opt) in (SIGNED_KINDS if arguments.signed else KINDS).items():
+    for name, (kind, opt) in counted((SIGNED_KINDS if arguments.signed else KINDS).items(), "load"):
         before = server.cpu_s()
         load = dns_load.saturate(port, folder / kind, arguments.seconds, opt=opt, core=core, over=over)
         used = server.cpu_s() - before

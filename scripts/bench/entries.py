@@ -14,6 +14,7 @@ from node.state.machine import apply
 from node.state.model.command import ENTRY_BYTES_MAX, encode
 from node.state.state import Accepted
 from scripts.bench.support.entry_shapes import KEYRING, SHAPES, Shape, limited_entry, prepare
+from scripts.bench.support.progress import counted
 
 TARGET_S = 0.25
 _GROWTH = 4
@@ -86,7 +87,7 @@ def run(arguments: argparse.Namespace) -> int:
     print(f"{'shape':26} {'size':>6} {'steps':>8} {'ms':>5} {'us/step':>8} {'refusal ms':>11}")
     worst_s = 0.0
     worst_name = ""
-    for name in arguments.shapes or SHAPES:
+    for name in counted(arguments.shapes or SHAPES, "shape"):
         measurements = search(SHAPES[name], arguments.size_max, arguments.runs)
         seconds, size, steps, _ = max(result for result in measurements if result.is_accepted)
         refusal_s = max((result.seconds for result in measurements if not result.is_accepted), default=0)

@@ -28,6 +28,7 @@ from scripts.bench.support.dns_servers import ORIGIN, QUERY
 from scripts.bench.support.http_client import HttpConnection
 from scripts.bench.support.probe_targets import ANSWER
 from scripts.bench.support.process_usage import processor_s
+from scripts.bench.support.progress import counted
 from scripts.bench.support.raft_quorumdns import OursHttp
 
 HOST = "127.0.0.1"
@@ -174,7 +175,7 @@ async def measure(node: OursHttp, arguments: argparse.Namespace) -> None:
     print("Latencies are the median and the maximum, in ms.")
     print("| flood | main process | probe | write | plain query | RRSIG query, other zone | update |")
     print("|---|---|---|---|---|---|---|")
-    for name in arguments.floods.split(","):
+    for name in counted(arguments.floods.split(","), "flood"):
         sender = multiprocessing.get_context("spawn").Process(
             target=send_flood, args=(make_floods()[name], node.port, arguments.rate), daemon=True
         )

@@ -31,6 +31,7 @@ from node.util.passwords import hash_password
 from scripts.bench.failover import ADDRESSES, Poller, measure_round, wait_all_present
 from scripts.bench.support import failover_systems as systems
 from scripts.bench.support.http_client import HttpConnection, RequestFailed
+from scripts.bench.support.progress import counted
 
 DELAY_S_MAX = 1.0
 _ADMIN = "qdns_admin_" + "1" * 64
@@ -131,10 +132,11 @@ def run(arguments: argparse.Namespace) -> int:
         rounds = [
             (endpoints[number % len(endpoints)], chance.uniform(1.0, 4.0)) for number in range(arguments.rounds)
         ]
-        for endpoint, pause_s in rounds:  # these come first, so that no work of an attack is left over
+        # These come first, so that no work of an attack is left over.
+        for endpoint, pause_s in counted(rounds, "quiet round"):
             time.sleep(pause_s)
             measure_round(endpoint, endpoint.stop, pollers, quiet)
-        for endpoint, pause_s in rounds:
+        for endpoint, pause_s in counted(rounds, "round"):
             time.sleep(_REST_S)
             with _attacking(cluster, attacks, outcomes):
                 time.sleep(pause_s)

@@ -24,6 +24,7 @@ import requests
 from node.cli.commands.plan import encode_request
 from node.cli.plan_inputs import load_inputs
 from scripts.bench.support.process_usage import processor_s
+from scripts.bench.support.progress import counted
 from tests.support.ports import free_port
 from tests.support.process import Process
 from tests.support.wait import wait_until
@@ -279,9 +280,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(arguments: argparse.Namespace) -> int:
     tasks = [task for task in TASKS if arguments.only in task.title]
     print(f"{'task':<34}{'through':<8}{'zones':>6}{'node ms':>9}{'qdns ms':>9}{'wall ms':>9}")
-    for count in arguments.zones:
+    for count in counted(arguments.zones, "size"):
         # A zone can be signed only once, so each way gets a node of its own.
-        for way in arguments.through:
+        for way in counted(arguments.through, "way"):
             with (
                 tempfile.TemporaryDirectory(prefix="bench-hosting-") as home,
                 Process(Path(home), _CONFIG, _SECRETS) as node,
@@ -294,7 +295,7 @@ def run(arguments: argparse.Namespace) -> int:
                 for needs_outages, group in groupby(tasks, attrgetter("needs_outages")):
                     if needs_outages:
                         add_outages(hoster, count)
-                    for task in group:
+                    for task in counted(group, "task"):
                         time_task(hoster, task, way, count)
     return 0
 

@@ -23,6 +23,7 @@ from node.dashboard.layout import render_problem_page
 from node.stats.samples import DAY_S, Sample
 from node.stats.store import Store
 from scripts.bench.support.process_usage import memory_mb, processor_s
+from scripts.bench.support.progress import counted
 from tests.support.process import Process
 
 ZONE = "big.example"
@@ -163,7 +164,7 @@ def iter_pages() -> Iterator[tuple[str, str]]:
 
 def measure_pages(browser: Browser, rounds: int) -> None:
     skipped = []
-    for pattern, path in iter_pages():
+    for pattern, path in counted(iter_pages(), "page"):
         # This request is not measured: it compiles the page's template.
         if "{" in path or browser.client.get(path).status_code != 200:
             skipped.append(pattern)

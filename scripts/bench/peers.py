@@ -27,6 +27,7 @@ from raft.storage.compaction import QUIET_S
 from scripts.bench.raft import number_text, show_environment
 from scripts.bench.support import dns_load, dns_servers
 from scripts.bench.support.process_usage import memory_mb, processor_s
+from scripts.bench.support.progress import counted
 from scripts.bench.support.raft_cluster import READY_S, BenchmarkCluster
 from scripts.bench.support.raft_etcd import Etcd
 from scripts.bench.support.raft_quorumdns import OursHttp
@@ -49,7 +50,7 @@ class Bench:
         self._waits: list[str] = []
 
     def _turns[T](self, *systems: T) -> Iterator[T]:
-        for number in range(self._rounds):
+        for number in counted(range(self._rounds), "round"):
             yield from reversed(systems) if number % 2 else systems
 
     def _scaled(self, count: int) -> int:
@@ -300,7 +301,7 @@ def run(arguments: argparse.Namespace) -> int:
         raise SystemExit("install named, nsd, etcd and dnsperf")
     bench = Bench(arguments)
     try:
-        for row in arguments.rows:
+        for row in counted(arguments.rows, "row"):
             began_s = time.monotonic()
             with tempfile.TemporaryDirectory(prefix="bench-peers-", dir=arguments.folder) as home:
                 asyncio.run(getattr(bench, row)(Path(home)))

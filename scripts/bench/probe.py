@@ -20,6 +20,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from scripts.bench.support.failover_systems import ROOT, SECRET, free_port, wait_until
+from scripts.bench.support.progress import counted
 
 LOADS = (("http", 1_000, 1), ("https", 300, 1), ("http", 4_000, 1), ("http", 10_000, 10))
 """Scheme, number of endpoints, interval in seconds."""
@@ -71,7 +72,7 @@ def run(arguments: argparse.Namespace) -> int:
     cores = sorted(os.sched_getaffinity(0))
     os.sched_setaffinity(0, set(cores[1:] or cores))
     print("| endpoints | probes/s | of one processor | late | longest delay ms |\n|---|---|---|---|---|")
-    for scheme, count, interval_s in QUICK if arguments.quick else LOADS:
+    for scheme, count, interval_s in counted(QUICK if arguments.quick else LOADS, "load"):
         cells = _measure_load(scheme, count, interval_s, arguments.seconds, cores[0])
         print(" | ".join((f"| {count:,} {scheme.upper()} at {interval_s} s", *cells)) + " |", flush=True)
     print(f"\nload of the machine: {os.getloadavg()[0]:.1f} on {os.cpu_count()} processors")

@@ -15,6 +15,7 @@ from typing import NamedTuple
 import structlog
 
 from node.push.pacing import now
+from scripts.bench.support.progress import counted
 from tests.support.push.memory_target import VirtualLoop, until
 from tests.support.push.nodes import PusherNodes
 from tests.support.push.provider_account import ADDRESSES, ProviderAccount, www_of
@@ -50,8 +51,8 @@ def run(arguments: argparse.Namespace) -> int:
         "| provider | domains | one service: median, worst | one server in all domains | first push | throttled |"
     )
     print("|---|---|---|---|---|---|")
-    for kind in arguments.providers:
-        for count in arguments.domains:
+    for kind in counted(arguments.providers, "provider"):
+        for count in counted(arguments.domains, "size"):
             account = ProviderAccount(kind)
             account.create_loop = BusyLoop
             figures = account.run(measure(account, account.add_domains(count), count, arguments.rounds))

@@ -39,6 +39,7 @@ from node.zone.rrset import (
     rrset_problem,
 )
 from node.zone.zone import Zone, new_zone
+from scripts.bench.support.progress import counted
 from tests.support.dns.answer_table import AnswerTable, packet
 from tests.support.dns.zones import view, zones
 
@@ -241,7 +242,7 @@ def run(arguments: argparse.Namespace) -> int:
         "main process, UDP": _main_timer(QueryClient("192.0.2.1", "udp")),
         "main process, TCP": _main_timer(QueryClient("192.0.2.1", "tcp")),
     }
-    for place, timer in timers.items():
+    for place, timer in counted(timers.items(), "search"):
         worst_s, text, shape = _search(timer, arguments.seconds, random.Random(arguments.seed))
         plain_s = min(timer(PLAIN_ZONES, {"plain": PLAIN_QUERY})[0] for _ in range(20))
         print(

@@ -14,6 +14,7 @@ import tempfile
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from scripts.bench.support.progress import counted
 from scripts.bench.support.raft_cluster import Load
 from scripts.bench.support.raft_etcd import Etcd
 from scripts.bench.support.raft_quorumdns import Ours
@@ -104,9 +105,9 @@ def run(arguments: argparse.Namespace) -> int:
 
 async def _measure(arguments: argparse.Namespace, home: Path, table: Table) -> None:
     async with Ours(home / "ours") as ours, Etcd(home / "etcd") as etcd:
-        for _ in range(arguments.rounds):
+        for _ in counted(range(arguments.rounds), "round"):
             await _measure_in_process(ours, etcd, arguments.seconds, table)
-        for _ in range(arguments.kills):
+        for _ in counted(range(arguments.kills), "kill"):
             for cluster in (ours, etcd):
                 table.add(
                     "kill -9 of the leader to the next write, s", cluster.name, await cluster.fail_over_s()

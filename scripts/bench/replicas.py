@@ -22,6 +22,7 @@ import dns.message
 
 from scripts.bench.support.http_client import HttpConnection, RequestFailed
 from scripts.bench.support.process_usage import processor_s
+from scripts.bench.support.progress import counted
 from scripts.bench.support.raft_cluster import NODES
 from scripts.bench.support.raft_quorumdns import OursHttp, address_of
 
@@ -124,7 +125,7 @@ class WithReplicas(OursHttp):
         for watch in watches:
             lags_s += [shown_s - sent_s for sent_s, shown_s in zip(sent_at_s, watch.shown_at_s, strict=True)]
         failovers_s = []
-        for _ in range(rounds):
+        for _ in counted(range(rounds), "failover"):
             failovers_s.append(await self.fail_over_s())
             await asyncio.sleep(SETTLE_S)
         return Figures(len(sent_at_s) / took_s, used_s / took_s, lags_s, failovers_s)

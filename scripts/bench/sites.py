@@ -11,6 +11,7 @@ from statistics import median
 from raft.storage.compaction import TRAILING_ENTRIES
 from scripts.bench.support.dns_load import write_zone
 from scripts.bench.support.dns_servers import ORIGIN
+from scripts.bench.support.progress import counted
 from tests.support.links import Link
 from tests.support.nodes import Nodes, three_nodes
 from tests.support.wait import wait_until
@@ -128,7 +129,7 @@ def run(arguments: argparse.Namespace) -> int:
             "| round trip | write on the leader | on another node | killed leader to next write | elections |"
         )
         print("|---|---|---|---|---|")
-    for text in arguments.round_trips.split(","):
+    for text in counted(arguments.round_trips.split(","), "round trip"):
         link = site_link(float(text) / 1000, arguments.loss / 100, arguments.mbits * 1e6)
         with tempfile.TemporaryDirectory() as folder, three_nodes(Path(folder), link=link) as nodes:
             if arguments.names:

@@ -15,6 +15,7 @@ from node.stats.memory import FIRST_UDP_LINE, LINE_ANSWERS, WORD_PAUSED, Capture
 from scripts.bench.support import dns_load
 from scripts.bench.support.dns_servers import ORIGIN
 from scripts.bench.support.process_usage import memory_mb, process_tree, processor_s
+from scripts.bench.support.progress import counted
 from tests.live.processes import worker_pid
 from tests.support.process import Process
 from tests.support.wait import wait_until
@@ -126,7 +127,7 @@ class Bench:
         """
         ratios = []
         paused_us = []
-        for number in range(rounds):
+        for number in counted(range(rounds), "round"):
             costs_s = {}
             for is_paused in (number % 2, 1 - number % 2):
                 self._memory.words[WORD_PAUSED] = is_paused

@@ -24,6 +24,7 @@ import requests
 from scripts.bench.support import failover_systems as systems
 from scripts.bench.support import harm
 from scripts.bench.support.commits import build_tree, export_commit
+from scripts.bench.support.progress import counted
 from scripts.bench.support.visiting import VISIT_PERIOD_S, WARM_UP_S, ZONE, WebServer, fetch, resolve, run_qdns
 from tests.support.netns import namespace_problem
 
@@ -307,7 +308,7 @@ async def _measure(
         await asyncio.gather(*(row.scenario.prepare(row) for row in rows))
         alone = [row for row in rows if row.scenario.event is _leave_node_behind]
         await asyncio.gather(*(_play(row, caches) for row in rows if row not in alone))
-        for row in alone:
+        for row in counted(alone, "row"):
             await _play(row, caches)
     finally:
         for server in servers:

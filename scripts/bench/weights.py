@@ -21,6 +21,7 @@ import dns.query
 
 from scripts.bench.classes import NAMES, ZONE, ask_all
 from scripts.bench.support import dns_load, dns_servers
+from scripts.bench.support.progress import counted
 from tests.support.process import Process
 from tests.support.wait import wait_until
 
@@ -48,7 +49,7 @@ def run(arguments: argparse.Namespace) -> int:
         }
         if "gdnsd" in dns_servers.installed():
             lines["gdnsd"] = stack.enter_context(gdnsd(folder)), dns_load.EDNS, ["plain", "weighted"]
-        for _ in range(arguments.rounds):
+        for _ in counted(range(arguments.rounds), "round"):
             for name, (server, option, kinds) in lines.items():
                 for kind in kinds:
                     cost_us = measure(server, folder, LETTERS[kind], option, arguments.seconds)

@@ -18,5 +18,5 @@ def test_each_flood_has_a_row() -> None:
         [*words, ",".join(floods)], cwd=ROOT, capture_output=True, text=True, timeout=300, check=False
     )
     assert done.returncode == 0
-    assert done.stderr[-3000:] == ""
+    assert [line for line in done.stderr.splitlines() if not line.startswith("bench floods: ")] == []
     assert re.findall(r"^\| (\S+) \| \d+% \|", done.stdout, re.MULTILINE) == floods

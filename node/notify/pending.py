@@ -48,6 +48,10 @@ class PendingEvents:
         self._added = 0
         """The number of runs that were added since the last ``_clear``."""
 
+    def __len__(self) -> int:
+        """Return about how many events wait."""
+        return len(self._runs)
+
     def update(self, state: State, progress: ReceiverProgress, is_wanted: Callable[[int, Event], bool]) -> None:
         """Read the new events, and forget those that are done."""
         if (

@@ -7,7 +7,7 @@ import msgspec
 from node.state.draft import Draft
 from node.state.model.command_base import applies
 from node.state.model.command_types import ReportNode, ReportNotification, ReportProblem
-from node.state.state import ReceiverProgress, Result
+from node.state.state import EVENTS_MAX, ReceiverProgress, Result
 
 DETAIL_CHARACTERS_MAX = 200
 PROBLEM_CHARACTERS_MAX = 400
@@ -95,7 +95,8 @@ def _finish_events(
     detail = command.detail[:DETAIL_CHARACTERS_MAX]
     after = msgspec.structs.replace(after, failures=0, node=command.node, detail=detail)
     if command.outcome == "delivered":
-        return msgspec.structs.replace(after, delivered=receiver.delivered + 1, at_ms=draft.entry.at_ms)
+        messages = min(max(command.messages, 1), EVENTS_MAX)
+        return msgspec.structs.replace(after, delivered=receiver.delivered + messages, at_ms=draft.entry.at_ms)
     draft.add_event(
         "notification.abandoned", command.receiver, receiver=command.receiver, node=command.node, detail=detail
     )

@@ -55,7 +55,8 @@ class Backlog:
     def send(self, age_s: int = 11) -> tuple[Event, ...]:
         step = self.find_step(age_s)
         if step.events:
-            self.log.do(ReportNotification("ops", "ns1", "delivered", step.next, ahead=step.ahead))
+            messages = len(step.events) if step.is_series else 1
+            self.log.do(ReportNotification("ops", "ns1", "delivered", step.next, "", step.ahead, messages))
         return step.events
 
     def send_all(self, age_s: int = 11) -> str:
@@ -138,7 +139,7 @@ def test_work_for_each_event_does_not_grow_with_the_backlog(monkeypatch: pytest.
 
     monkeypatch.setattr(pending, "find_event", find_event)
     backlog = Backlog("abcdD" * 200)
-    assert len(backlog.send_all().split()) == 1_000
+    assert len(backlog.send_all().replace(" ", "")) == 1_000
     assert lookups.total() < 20 * 1_000
     assert backlog.log.state.receivers["ops"].delivered == 1_000
 

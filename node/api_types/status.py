@@ -41,3 +41,9 @@ class ClusterStatus(Struct):
     problems: list[StatusProblem]
     frozen: Annotated[str | UnsetType, doc("why and since when the verdicts in `services` are frozen")] = UNSET
     behind: Annotated[str | UnsetType, doc("why this node is behind, if the cluster works without it")] = UNSET
+    merged_problems: Annotated[
+        list[StatusProblem] | UnsetType,
+        doc(
+            "only with `brief`: the problems for people, with one for a server that has failed in many services"
+        ),
+    ] = UNSET

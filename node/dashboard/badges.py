@@ -11,8 +11,8 @@ from node.api_types.zones import DelegationState, DelegationStatus, DsState
 from node.cluster.delegation_checks import DelegationChecks
 from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.monitoring.delegations import delegation_status
+from node.monitoring.service_problems import health_of_service
 from node.state.explanation_types import Condition, ServiceHealth
-from node.state.service_health import assess_service
 from node.state.state import ServiceState, State
 from node.state.zone_queries import is_catalog
 from node.util.object_cache import cache_on_argument
@@ -38,7 +38,6 @@ _HEADLINES: dict[Condition, str] = {"down": "Down", "ipv4_down": "Down for IPv4"
 _ENDPOINT_WORDS = ("up", "down", "undecided", "on hold", "not in DNS", *OVERRIDE_TEXTS.values(), "unresolved")
 """In the order in which a badge counts them."""
 _SIMPLER_WORDS = {"standby": "up", "new": "undecided", "waiting": "on hold", "flapping": "on hold"}
-health_of_service = cache_on_argument(assess_service)
 
 
 def zone_badges(checks: DelegationChecks, state: State, zone_name: str) -> list[Badge]:

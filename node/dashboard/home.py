@@ -17,21 +17,24 @@ from node.api_types.problem_summary import SERVICE_FAILURES, count_running, merg
 from node.api_types.problems import StatusProblem
 from node.api_types.services import ServiceSummary
 from node.api_types.status import ClusterStatus
-from node.dashboard.badges import frozen_badge, has_no_check, health_badge, health_of_service, rank_service
+from node.dashboard.badges import frozen_badge, has_no_check, health_badge, rank_service
 from node.dashboard.layout import as_sentence, find_names, page, render_page, url_part
 from node.dashboard.page_wording import word_for_page
 from node.dashboard.sentences import activity_lines
 from node.dashboard.traffic import read_range, summarize
 from node.health.terms import PING_ADVICE
 from node.monitoring.cluster_status import build_status
-from node.monitoring.service_problems import name_of_service, shared_service_row
+from node.monitoring.service_problems import (
+    health_of_service,
+    list_remarkable_services,
+    name_of_service,
+)
 from node.probe.history import uptime_percent
 from node.state.changes.older_events import iter_kept_events
 from node.state.explanation_types import Condition
 from node.state.service_health import describe_fallback
 from node.state.state import ServiceState, State, ZoneView
 from node.stats.reader import TrafficQuestion
-from node.util.cancellation import until_cancelled
 from node.util.shell import format_command
 from node.util.text import pluralize
 
@@ -115,10 +118,7 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
         status = build_status(context, answers, is_brief=True)
         state = context.state()
         services = list(state.services.values())
-        # Only a service that is not plainly up can have a failure for a banner to describe.
-        status.services = request.failures.build_rows(
-            until_cancelled(filter(_is_remarkable, services)), shared_service_row, name_of_service
-        )
+        status.services = list_remarkable_services(state, request.failures)
         banners = _iter_banners(state, status, find_names(context, request))
         return render_page(
             "home.html.j2",
@@ -144,10 +144,6 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
         )
 
     return Compute(lambda: show(context.for_thread()))
-
-
-def _is_remarkable(stored: ServiceState) -> bool:
-    return health_of_service(stored).is_remarkable
 
 
 def _counted_state(stored: ServiceState) -> Condition:

@@ -6,13 +6,16 @@ from starlette.responses import JSONResponse, PlainTextResponse, Response
 
 from node.api.context import ApiContext
 from node.api.http.http_types import Compute, Parameter, Reply, Request, json_response
-from node.api.http.routes import Route
+from node.api.http.query_params import read_flag
+from node.api.http.routes import FLAG, Route
 from node.api.node_links import cors_headers
 from node.api_types.node_status import NodeStatus
+from node.api_types.problem_summary import merge_problems
 from node.api_types.status import ClusterStatus
 from node.cluster.freshness import is_in_contact
 from node.monitoring.cluster_status import build_status, local_row, monitor_row, readable_row
 from node.monitoring.metrics import CONTENT_TYPE, expose
+from node.monitoring.service_problems import list_remarkable_services
 from node.monitoring.signing_problems import expired_signatures_reason
 from node.util.text import DIVERGED_TEXT, describe_halt, format_seconds
 
@@ -35,6 +38,7 @@ def get_metrics(context: ApiContext, _request: Request) -> Compute:
             {"enum": ["cluster", "local", "all", "monitor"]},
             "local: only this node; all: ask every replica, too; monitor: like local, for the other nodes",
         ),
+        Parameter("brief", FLAG, "true: leave `services` empty, which is much faster with thousands of them"),
     ),
     answers_early=True,
     accepts_zone_scopes=True,
@@ -44,13 +48,18 @@ async def get_status(context: ApiContext, request: Request) -> Reply:
     if request.query.get("scope") in ("local", "monitor"):
         return Compute(lambda: _node_status(context.for_thread(has_pushes=False), request))
     replicas = context.cluster.status().replica_names if request.query.get("scope") == "all" else ()
+    is_brief = bool(read_flag(request, "brief"))
 
     def show(fixed: ApiContext, status: ClusterStatus) -> Response:
         # Commands such as "qdns service list" show only a part of the status, in which a row may be missing.
         request.warnings += (problem.text for problem in status.problems if problem.code == "check_failed")
+        if is_brief:
+            status.services = list_remarkable_services(fixed.state(), request.failures)
+            status.merged_problems = merge_problems(status)
+            status.services = []
         return json_response(status, fixed.state().index)
 
-    return await compute_with_status(context, show, replicas=replicas)
+    return await compute_with_status(context, show, replicas=replicas, is_brief=is_brief)
 
 
 def _node_status(context: ApiContext, request: Request) -> Response:
@@ -175,6 +184,7 @@ async def compute_with_status(
     show: Callable[[ApiContext, ClusterStatus], Response],
     *,
     replicas: Collection[str] = (),
+    is_brief: bool = False,
 ) -> Compute:
     """Call ``show`` with a context and the status document, in a thread.
 
@@ -184,6 +194,6 @@ async def compute_with_status(
 
     def work() -> Response:
         fixed = context.for_thread()
-        return show(fixed, build_status(fixed, answers))
+        return show(fixed, build_status(fixed, answers, is_brief=is_brief))
 
     return Compute(work)

@@ -135,7 +135,7 @@ def query(
     type_, node_name = _read_words(words)
     if asks_all and node_name is not None:
         raise usage(f"--all cannot be combined with @{node_name}", "use only one of them")
-    status = session.client.read(ClusterStatus, "/v1/status", scope="all" if asks_all else None)
+    status = session.client.read(ClusterStatus, "/v1/status", scope="all" if asks_all else None, brief="true")
     nodes = status.nodes if asks_all else [ask_node(session, status, node_name or status.node)]
     rows = [_query_node(session, node, name, type_, client, tcp=tcp) for node in nodes]
     for row in rows:

@@ -87,8 +87,11 @@ def _report(
     if nagios:
         return _nagios(session)
 
+    has_details = has_details or session.out.format == "wide"
+    is_brief = quiet or (session.out.is_for_people and not has_details and watch_s is None)
+
     def fetch() -> ClusterStatus:
-        return session.client.read(ClusterStatus, "/v1/status")
+        return session.client.read(ClusterStatus, "/v1/status", brief="true" if is_brief else None)
 
     def show(value: ClusterStatus, out: Printer) -> None:
         status_view.show(value, out, pids=_find_pids(value, members))
@@ -103,7 +106,7 @@ def _report(
 
 def _write(value: ClusterStatus, out: Printer, pids: Mapping[str, int], *, has_details: bool) -> None:
     if out.is_for_people:
-        status_view.show(value, out, has_details=has_details or out.format == "wide", pids=pids)
+        status_view.show(value, out, has_details=has_details, pids=pids)
     elif out.format in ("json", "jsonl"):
         out.document({**as_sent(value), "pids": pids} if pids else value)
     else:

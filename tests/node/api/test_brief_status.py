@@ -1,0 +1,42 @@
+"""The status with many services on one dead server."""
+
+from unittest.mock import Mock
+
+import msgspec
+import pytest
+
+from node.api_types.problem_summary import merge_problems
+from node.api_types.status import ClusterStatus
+from node.state import snapshot
+from node.state.model.command import PutService
+from node.util import stable_msgpack
+from node.zone.name import from_text
+from tests.support.api.fake_cluster import Api, service
+
+NAMES = [from_text(f"s{number}.example.org") for number in range(20)]
+
+
+@pytest.fixture(autouse=True)
+def _dead_server(api: Api) -> None:
+    for fqdn in NAMES:
+        api.cluster.do(PutService(service("192.0.2.1", "192.0.2.2", fqdn=fqdn)))
+        api.cluster.vote("192.0.2.2", True, "ns1", "ns2", fqdn=fqdn)
+        api.cluster.vote("192.0.2.1", False, "ns1", "ns2", fqdn=fqdn)
+
+
+def test_brief_status_has_the_same_problems_without_the_services(api: Api) -> None:
+    full = msgspec.convert(api.get("/v1/status").json(), ClusterStatus)
+    brief = msgspec.convert(api.get("/v1/status?brief=true").json(), ClusterStatus)
+    assert brief.services == []
+    assert brief.problems == full.problems
+    assert brief.merged_problems == merge_problems(full)
+    assert any("20 services point to" in problem.text for problem in merge_problems(full))
+
+
+def test_digest_encodes_only_the_services_that_have_changed(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    before = snapshot.digest(api.cluster.state)
+    api.cluster.vote("192.0.2.1", False, "ns3", fqdn=NAMES[0])
+    encoding = Mock(wraps=stable_msgpack.encode)
+    monkeypatch.setattr(stable_msgpack, "encode", encoding)
+    assert snapshot.digest(api.cluster.state) != before
+    assert sum(call.args[0][0] == "services" for call in encoding.call_args_list) == 1

@@ -1,14 +1,17 @@
 """The prober's schedule and its votes, in virtual time."""
 
 import asyncio
+from collections import Counter
 from itertools import pairwise
+from unittest.mock import Mock
 
 import msgspec
 import structlog
 
 from node.config.schema import ChecksTable
 from node.health.check import Check
-from node.probe.prober import Prober, ProberLimits
+from node.probe import voter
+from node.probe.prober import STARTS_PER_TICK_MAX, Prober, ProberLimits
 from node.probe.result import ProbeResult
 from node.probe.trials import Trial
 from node.state.model.command import CastVotes, ClearVotes, DeleteService, HealthVote
@@ -640,3 +643,42 @@ def test_busy_node_keeps_its_limit_for_limited_checks_and_trials():
     results = run_probers(world, script, limits=ProberLimits(probes_max=16))
     assert world.running_max == 16
     assert {result.evidence for result in results.values()} == {"this node is too busy to check"}
+
+
+def world_with_many_services(count):
+    services = (service(f"s{number}", "192.0.2.1", interval_ms=30_000) for number in range(count))
+    return World(*services, nodes=ALONE)
+
+
+def test_overdue_probes_do_not_all_start_in_one_turn():
+    world = world_with_many_services(3 * STARTS_PER_TICK_MAX)
+
+    async def script(prober):
+        await asyncio.sleep(20)
+        world.probed.clear()
+        for probe in prober._probed.endpoints():
+            prober._schedule.put(probe, 0.0)
+        await asyncio.sleep(2)
+
+    run_probers(world, script)
+    starts = Counter(probe_times(world, "192.0.2.1"))
+    assert starts.total() >= 3 * STARTS_PER_TICK_MAX
+    assert max(starts.values()) == STARTS_PER_TICK_MAX
+
+
+def test_work_for_an_entry_does_not_grow_with_the_waiting_votes(monkeypatch):
+    monkeypatch.setattr(voter, "VOTES_MAX", 5)
+    world = world_with_many_services(200)
+    reading = Mock(wraps=voter.replicated_votes)
+
+    async def script(prober):
+        await asyncio.sleep(20)
+        world.proposed.clear()
+        monkeypatch.setattr(voter, "replicated_votes", reading)
+        world.do(ClearVotes("ns1"))
+        prober._voter.compare(prober._probed.endpoints())
+        await asyncio.sleep(8)
+
+    run_probers(world, script)
+    assert len(vote_commands(world)) >= 40
+    assert reading.call_count < 5 * 200

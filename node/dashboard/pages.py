@@ -77,10 +77,13 @@ async def get_search(context: ApiContext, request: Request) -> Compute:
     """Find zones, records and endpoints. Before it calls a server safe to switch off, it asks all servers."""
     words = request.query.get("q", "").strip()
     use = await request.run(request, lambda: _find_server(context, request, words))
-    unconfirmed = None
-    if use is not None and use.obstacle is None:
-        unconfirmed = await confirm_unused(context, request.holder, use, CONFIRM_WAIT_S)
-    return Compute(lambda: _search_page(context, request, words, unconfirmed))
+    if use is None or use.obstacle is not None:
+        return Compute(lambda: _search_page(context, request, words, use, None))
+    unconfirmed = await confirm_unused(context, request.holder, use, CONFIRM_WAIT_S)
+    # The node has caught up meanwhile.
+    return Compute(
+        lambda: _search_page(context, request, words, _find_server(context, request, words), unconfirmed)
+    )
 
 
 def _find_server(context: ApiContext, request: Request, words: str) -> ServerUse | None:
@@ -94,7 +97,7 @@ def _find_server(context: ApiContext, request: Request, words: str) -> ServerUse
 
 
 def _search_page(
-    context: ApiContext, request: Request, words: str, unconfirmed: dict[str, str] | None
+    context: ApiContext, request: Request, words: str, use: ServerUse | None, unconfirmed: dict[str, str] | None
 ) -> Response:
     matches: list[SearchMatch] = []
     is_cut = False
@@ -104,7 +107,6 @@ def _search_page(
             matches, is_cut = find_rows(context, request, words)
     except Problem as problem:
         error = problem.detail
-    use = _find_server(context, request, words)
     addresses = [use.server, *use.twins] if use else [words]
     return render_page(
         "search.html.j2",

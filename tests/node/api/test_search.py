@@ -181,3 +181,13 @@ def test_list_of_zones_visits_each_service_once(api: Api) -> None:
     api.cluster.state = replace(api.cluster.state, services=CountedServices(api.cluster.state.services))
     assert "z29.example" in api.get("/zones").text
     assert 0 < len(visits) < 5
+
+
+def test_search_page_looks_for_the_use_of_a_failed_server_once(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    api.cluster.vote("192.0.2.11", False, "ns1", "ns2")
+    reading = Mock(wraps=exposure.find_publications)
+    monkeypatch.setattr(exposure, "find_publications", reading)
+    assert api.get("/search?q=192.0.2.11").status_code == 200
+    assert reading.call_count == 1

@@ -1,7 +1,6 @@
 """/v1/plan and /v1/apply: make the cluster match configuration files."""
 
 from functools import partial
-from itertools import chain
 
 import msgspec
 from starlette.responses import Response
@@ -13,7 +12,7 @@ from node.api.http.names import require_valid_contact
 from node.api.http.problem_details import Problem
 from node.api.http.routes import ALLOW_EMPTY, Route
 from node.api.v1.bulk import propose_plan, require_permitted, try_plan
-from node.api.v1.dnssec import SignBody, sign, split_for_signing
+from node.api.v1.dnssec import SignBody, require_few_names, sign
 from node.api_types.plans import (
     AppliedPlan,
     TriedPlan,
@@ -36,7 +35,6 @@ from node.state.changes.staging import split_steps
 from node.state.machine import bad_name
 from node.state.model.command import Purpose, PutZone
 from node.state.model.command_types import (
-    SignZone,
     Target,
 )
 from node.state.model.settings_types import ClusterSettings
@@ -45,7 +43,7 @@ from node.state.state import State
 from node.util.cancellation import raise_if_cancelled, until_cancelled
 from node.util.field_types import DURATION_MS_MAX
 from node.zone.dnssec.key_algorithms import BY_NUMBER
-from node.zone.name import Name, format_name, iter_ancestors
+from node.zone.name import Name, format_name
 from node.zone.rrset import CDNSKEY, CDS, DNSKEY, SOA
 
 DESIRED_BYTES_MAX = 32 * 1024 * 1024
@@ -69,11 +67,6 @@ def post_plan(context: ApiContext, request: Request) -> Response:
     plan = _plan(context, request, plan_request, state)
     if plan.steps:
         _require_applicable(context, request, plan)
-    if count := sum(map(len, plan.signed_later)):
-        request.warnings.append(
-            f"one change cannot sign so many zones, so {count} are signed afterwards; "
-            "the next plan shows any that are left"
-        )
     return json_response(try_plan(plan, state, request, context, Purpose("apply")), state.index)
 
 
@@ -102,8 +95,7 @@ def _require_applicable(context: ApiContext, request: Request, plan: Plan) -> No
         return
     state = context.state().whole
     staging, last = split_steps(state, plan.steps, "trial")
-    later = (_sign(context, wanted) for wanted in chain.from_iterable(plan.signed_later))
-    for command in until_cancelled(chain(staging, [last], later)):
+    for command in until_cancelled((*staging, last)):
         require_permitted(command, state, request, context)
 
 
@@ -192,27 +184,12 @@ def _plan_signing(context: ApiContext, request: Request, builder: PlanBuilder) -
         return
     _require_no_keys(builder.desired, {wanted.zone for wanted in unsigned})
     sizes = _count_names(builder.state, builder.desired)
-    by_zone = {wanted.zone: wanted for wanted in unsigned}
-    first, *later = split_for_signing({apex: sizes[apex] for apex in by_zone})
-    for wanted in map(by_zone.__getitem__, first):
-        builder.append(_signing_difference(wanted))
-        builder.steps.append(_sign(context, wanted))
-    for part in later:
-        by_options: dict[tuple[str, bool], list[DesiredSigning]] = {}
-        for wanted in map(by_zone.__getitem__, part):
-            # The text is in the digest, so no zone can slip from the first part into a later one after the plan.
-            builder.append(_signing_difference(wanted, ", afterwards"))
-            by_options.setdefault((wanted.algorithm, wanted.nsec3), []).append(wanted)
-        builder.signed_later += map(tuple, by_options.values())
-
-
-def _signing_difference(wanted: DesiredSigning, remark: str = "") -> PlanDifference:
-    text = f"{wanted.algorithm}, {'NSEC3' if wanted.nsec3 else 'NSEC'}{remark}"
-    return PlanDifference("added", "dnssec", format_name(wanted.zone), text)
-
-
-def _sign(context: ApiContext, wanted: DesiredSigning) -> SignZone:
-    return sign(context, wanted.zone, SignBody(wanted.nsec3, wanted.algorithm))
+    hint = "apply the files before that zone first, without --prune, and go on in the same way"
+    require_few_names({wanted.zone: sizes[wanted.zone] for wanted in unsigned}, hint)
+    for wanted in unsigned:
+        text = f"{wanted.algorithm}, {'NSEC3' if wanted.nsec3 else 'NSEC'}"
+        builder.append(PlanDifference("added", "dnssec", format_name(wanted.zone), text))
+        builder.steps.append(sign(context, wanted.zone, SignBody(wanted.nsec3, wanted.algorithm)))
 
 
 def _require_no_keys(desired: DesiredState, zones: set[Name]) -> None:
@@ -232,8 +209,6 @@ def _count_names(state: State, desired: DesiredState) -> dict[Name, int]:
     names = {zone.zone: {zone.zone, *(rrset.name for rrset in zone.rrsets)} for zone in desired.zones}
     for service in desired.services:
         names.get(service.zone, set()).add(service.fqdn)
-    for apex, own in names.items():  # a name such as s1._domainkey also makes one above it
-        own.update([above for name in own for above in iter_ancestors(name) if len(above) > len(apex)])
     kept = (zone.zone for zone in desired.zones if not zone.rrsets and zone.zone in state.zones)
     return {apex: len(own) for apex, own in names.items()} | {
         apex: len(state.zones[apex].nodes) for apex in kept

@@ -136,27 +136,6 @@ def sign(context: ApiContext, zone: Name, body: SignBody) -> SignZone:
         return SignZone(zone, keyring.new_key(zone, ALGORITHMS[body.algorithm]), _now_s(context), body.nsec3)
 
 
-def _count_signed_names(size: int) -> int:
-    """A small zone is signed at once, and of a larger one only the apex."""
-    return _KEY_RECORDS_WEIGHT + (size if size <= SIGNED_NAMES_MAX else 1)
-
-
-def split_for_signing(sizes: Mapping[Name, int]) -> list[list[Name]]:
-    """Return the zones in order, in parts that one entry each can sign. ``sizes`` has about their numbers of names."""
-    if sum(map(_count_signed_names, sizes.values())) <= CHANGED_NAMES_MAX:
-        return [list(sizes)]
-    parts: list[list[Name]] = [[]]
-    names = 0
-    for apex, size in sizes.items():
-        # Half is left free, because a later part that is too large would be refused only after the first is applied.
-        if names + _count_signed_names(size) > CHANGED_NAMES_MAX // 2:
-            parts.append([])
-            names = 0
-        parts[-1].append(apex)
-        names += _count_signed_names(size)
-    return parts
-
-
 def require_few_names(sizes: Mapping[Name, int], hint: str) -> None:
     """Raise ``Problem`` if one entry cannot sign zones with these numbers of names, and say how many fit.
 
@@ -164,7 +143,8 @@ def require_few_names(sizes: Mapping[Name, int], hint: str) -> None:
     """
     names = 0
     for count, (apex, size) in enumerate(sizes.items()):
-        names += _count_signed_names(size)
+        # A small zone is signed at once, and of a larger one only the apex.
+        names += _KEY_RECORDS_WEIGHT + (size if size <= SIGNED_NAMES_MAX else 1)
         if names > CHANGED_NAMES_MAX:
             detail = (
                 f"one change can sign at most {CHANGED_NAMES_MAX} names, "

@@ -4,15 +4,12 @@ import io
 import json
 import re
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 import tomli
 from immutables import Map
 from msgspec.structs import replace
 
-from node.api.http.problem_details import Problem
-from node.api.v1 import many_zones
 from node.cli.errors import ExitCode
 from node.config.model import PARTIAL_LINE
 from node.state.apply.settings import SETTINGS as CLUSTER_SETTINGS
@@ -226,41 +223,20 @@ def test_large_new_zone_is_signed_in_the_same_change(cluster: FakeCluster, run_c
     assert ONE in cluster.state.signing
 
 
-def write_signed_zones(count: int) -> None:
-    """Write all.toml; the last zone has other options."""
-    tables = []
-    for number in range(count):
-        dnssec = 'dnssec = { nsec3 = true, algorithm = "ed25519" }' if number == count - 1 else "dnssec = true"
-        tables.append(zone(f"c{number:03}.test", SERVERS, dnssec, "records = 's1._domainkey 60 TXT key'"))
-    write("all.toml", "".join(tables))
+def test_too_many_zones_to_sign_are_refused_with_the_way_to_split(run_commands: RunCommands) -> None:
+    def sign_many(count: int) -> str:
+        names = (f"c{number:03}.test" for number in range(count))
+        return "".join(
+            zone(name, SERVERS, "dnssec = true", "records = 'mail 60 A 192.0.2.25'") + service(f"www.{name}")
+            for name in names
+        )
 
-
-def test_one_apply_signs_more_zones_than_fit_into_an_entry(
-    run_commands: RunCommands, cluster: FakeCluster
-) -> None:
-    write_signed_zones(130)
-    applied, planned = run_commands("apply -f all.toml", "plan -f all.toml")
-    assert applied.code == 0, applied.err
-    assert "so 80 are signed afterwards" in applied.err
-    assert len(cluster.state.signing) == 130
-    assert [name for name, signing in cluster.state.signing.items() if signing.nsec3] == [
-        from_text("c129.test")
-    ]
-    assert planned.code == 0, planned.out
-
-
-def test_apply_says_how_many_zones_are_left_unsigned(
-    run_commands: RunCommands, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    write_signed_zones(130)
-    with monkeypatch.context() as patch:
-        patch.setattr(many_zones, "require_few_names", Mock(side_effect=Problem("conflict", "not now")))
-        (failed,) = run_commands("apply -f all.toml")
-    assert failed.code != 0
-    assert "the file is applied, except for the signing of up to 80 zones\n  not now" in failed.err
-    (again,) = run_commands("apply -f all.toml")
-    assert again.code == 0, again.err
-    assert len(cluster.state.signing) == 130
+    write("all.toml", sign_many(150))
+    write("first.toml", sign_many(100))
+    refused, first, rest = run_commands("apply -f all.toml", "apply -f first.toml", "apply -f all.toml")
+    assert "only for the 100 zones before c100.test" in refused.err
+    assert first.code == 0, first.err
+    assert rest.code == 0, rest.err
 
 
 # --- name servers ---------------------------------------------------------------------------------

@@ -12,7 +12,6 @@ import signal
 import socket
 import statistics
 import struct
-import sys
 import tempfile
 import threading
 import time
@@ -25,6 +24,7 @@ from typing import NamedTuple
 from node.certificates.issuing import KeyPair
 from node.zone.name import from_text
 from scripts.bench.support import failover_systems as systems
+from scripts.bench.support.progress import counted
 
 ADDRESSES = ("127.0.1.1", "127.0.1.2", "127.0.1.3")
 POLL_S = 0.005
@@ -225,10 +225,9 @@ def run(arguments: argparse.Namespace) -> int:
         wait_all_present(pollers, 120)
         time.sleep(_FIRST_VERDICTS_S)
 
-        for failure in arguments.failures:
+        for failure in counted(arguments.failures, "failure"):
             took: dict[str, list[list[float]]] = {title: [] for title in pollers}
-            for number in range(arguments.rounds):
-                print(f"{failure}: round {number + 1} of {arguments.rounds}", file=sys.stderr, flush=True)
+            for number in counted(range(arguments.rounds), "round"):
                 time.sleep(chance.uniform(2.0, 4.0))
                 server = servers[number % len(servers)]
                 measure_round(server, partial(server.fail, failure), pollers, took)

@@ -67,7 +67,7 @@ class Sweeps:
             return False
 
         if outage.is_over:
-            self._continue(outage, probe, fits=result.connected and not result.is_refused)
+            self._continue(outage, probe, fits=result.connected)
             return False
         if result.up:
             self._outages[server] = outage = _Outage(is_over=True)

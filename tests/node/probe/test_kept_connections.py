@@ -250,6 +250,18 @@ def test_connection_that_ends_before_any_byte_counts_as_refused(sent, is_refused
     assert asyncio.run(main()).is_refused is is_refused
 
 
+def test_bad_certificate_is_no_refusal(authority):
+    async def main():
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        authority.issue_cert("other.example.test").configure_cert(tls)
+        async with listening(WebServer(), tls=tls) as server:
+            return await checks.run(Check("https", server.port, host="www.example.test"), b"\0", A, 30.0)
+
+    result = asyncio.run(main())
+    assert "certificate" in result.evidence
+    assert not result.is_refused
+
+
 def test_slow_probe_frees_the_server():
     async def main():
         server = WebServer()

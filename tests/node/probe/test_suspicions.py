@@ -309,6 +309,18 @@ def test_swept_endpoints_return(phases, deletes_first_service):
     assert all(A in stored.published for fqdn, stored in world.state.services.items() if fqdn != WWW)
 
 
+def test_broken_sites_do_not_stop_the_return_of_the_others():
+    world = many_sites(30)
+    broken = {from_text(f"site{number}.example.test") for number in range(3)}
+
+    async def script():
+        world.answers |= {(node, fqdn, A): RESET for node in NODES for fqdn in broken}
+        await restart(world, A, for_s=1.5)
+
+    run(world, script)
+    assert {fqdn for fqdn, stored in world.state.services.items() if A not in stored.published} == broken
+
+
 def test_service_that_wants_a_longer_failure_is_not_swept():
     patient = service("patient", A, B, interval_ms=HOUR_MS, fall=3)
     world = World(service("www", A, B, interval_ms=HOUR_MS), patient)

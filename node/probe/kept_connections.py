@@ -176,6 +176,8 @@ class KeptConnections:
         return KeepRequest(last.last_request) if has_turn else None
 
     def _may_keep(self, server: WebServer, probe: EndpointProbe, now_s: float) -> bool:
+        if probe.streak.bad and probe.streak.vote is not False:
+            return False  # the last such request may have caused that failure, and another would be a down vote
         if now_s < server.probes[probe].until_s or _latency_s(probe) >= _patience_s(probe):
             return False
         return self._has_room(server, probe.share_zone) and self._is_worth_keeping(probe)

@@ -167,7 +167,9 @@ def names_limit(response: httpx.Response, limit: int) -> bool:
     """
     text = response.text + response.headers.get("Qdns-Warning", "")
     asks_for_retry = response.url.path.startswith("/external-dns") or response.text == "dnserr\n"
-    statuses = (503,) if asks_for_retry else (413, 422)
+    # PowerDNS-Admin takes 422 after a deletion for success.
+    is_deletion_of_powerdns = response.request.method == "DELETE" and response.url.path.startswith("/api/v1/")
+    statuses = (503,) if asks_for_retry else (413, 412 if is_deletion_of_powerdns else 422)
     return response.status_code in statuses and f" {limit} " in text.replace('"', " ").replace("<", " ")
 
 

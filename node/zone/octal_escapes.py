@@ -11,7 +11,12 @@ _DECIMAL = re.compile(r"\\(?:([0-9]{3})|.)", re.DOTALL)
 
 def to_decimal_escapes(text: str) -> str:
     r"""Replace octal escapes by those of zone files: ``\303`` becomes ``\195``."""
-    return _OCTAL.sub(lambda match: f"\\{int(match[1], 8):03d}" if match[1] else match[0], text)
+    return _OCTAL.sub(lambda match: _write_byte(int(match[1], 8)) if match[1] else match[0], text)
+
+
+def _write_byte(byte: int) -> str:
+    """Write a digit or a letter as itself, because ``refuse_octal_escapes`` would take its escape for an octal one."""
+    return chr(byte) if bytes([byte]).isalnum() else f"\\{byte:03d}"
 
 
 def to_octal_escapes(text: str) -> str:

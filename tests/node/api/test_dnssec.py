@@ -258,7 +258,7 @@ def test_the_status_warns_of_what_resolvers_refuse(api: Api) -> None:
 def test_the_dashboard_shows_the_ds(api: Api) -> None:
     """The card of an unsigned zone signs it; then it has the DS to copy."""
 
-    commit(api, "/zones/example.org/dnssec", "This cannot be undone", dnssec="sign")
+    commit(api, "/zones/example.org/dnssec", "You can stop signing later.", dnssec="sign")
     (ds,) = api.get(PATH).json()["ds"]
     assert f'data-copy="{ds}"' in api.get("/zones/example.org/dnssec").text
 

@@ -65,7 +65,11 @@ def test_any_request_gets_a_response(data: st.DataObject) -> None:
     options["content"] = body if isinstance(body, bytes) else json.dumps(body).encode()
     response = Api(cluster).run(lambda client: client.request(route.method, path, **options))
     assert isinstance(response, httpx.Response)
-    assert response.status_code < 500, response.text
+    if route.pattern.startswith("/external-dns") and response.status_code == 503:
+        # This is its refusal, because it would exit after a 4xx. A bug of ours stays a 500.
+        assert response.json()["code"] == "busy", response.text
+    else:
+        assert response.status_code < 500, response.text
     if response.status_code >= 400:
         assert response.content
 

@@ -347,7 +347,7 @@ def test_change_and_undo_in_the_browser(api: Api) -> None:
     (link,) = re.findall(r'href="(/records[^"]*)"', api.get(f"/search?q={OLD}").text)
     assert f'value="{OLD}"' in api.get(link).text
     preview = send(api, "/records", **MOVE)
-    assert "3 changes" in text(preview.text)
+    assert "3 records: 3 changed." in text(preview.text)
     assert "added: www.customer1.test A 60 192.0.2.81" in text(preview.text)
     assert records(api) == first
     done = api.call("POST", "/records", data=hidden(preview))

@@ -177,7 +177,9 @@ def test_nearest_without_a_class_is_reported_everywhere(api: Api) -> None:
         paths = ("/v1/status", "/v1/explain?name=api.example.org", "/services/api.example.org")
         return [text in str(written.headers), *(text in api.get(path).text for path in paths)]
 
-    assert all(places("prefer nearest has no effect: no client class has a site"))
+    assert all(places("nearest has no effect: no client class has a site"))
+    assert places("prefer nearest has no effect") == [True, True, True, False]
+    assert places("Prefer nearest has no effect") == [False, False, False, True]  # a page shows a sentence
     assert "no client class has a site" in api.get("/new-service").text
     api.put("/v1/classes/eu", json={"networks": ["198.51.100.0/24"], "sites": ["ams"]})
     assert all(places("no client class has the site of an endpoint"))

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from unittest.mock import Mock
+from urllib.parse import unquote
 
 import httpx
 import pytest
@@ -168,7 +169,12 @@ def read_dashboard(operator: Operator) -> None:
     operator.follow(operator.read_commands(f"/search?q={segment(operator.host)}"), "find", operator.host)
     operator.follow(operator.read_commands(f"/query?name={segment(operator.host)}"), "explain", operator.host)
     operator.change("endpoint drain SERVICE/192.0.2.21")
-    operator.follow(operator.read_commands("/"), "endpoint undrain", f"{operator.service}/192.0.2.21")
+    # Home has a link in place of the command.
+    (link,) = set(re.findall(r'href="([^"]*)"[^>]*>Open service<', operator.http.get("/").text))
+    assert unquote(link) == f"/services/{operator.service}"
+    assert re.fullmatch(r"/services/[\w.~%-]+", link)
+    operator.follow(operator.read_commands(link), "service show", operator.service)
+    operator.follow(operator.run("status").out, "endpoint undrain", f"{operator.service}/192.0.2.21")
 
 
 def read_alerts(operator: Operator) -> None:

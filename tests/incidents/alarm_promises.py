@@ -17,13 +17,12 @@ from tests.incidents.cluster import (
 from tests.incidents.event_promises import (
     RETRY_MAX_S,
     TAKEOVER_S,
-    Body,
-    happened_s,
     is_calm,
     is_selected,
     last_node_change_s,
     retry_s,
 )
+from tests.incidents.order_promises import Body, happened_s
 from tests.support.state.hosts import NODES
 
 ROUND_S = 5

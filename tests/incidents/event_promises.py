@@ -5,18 +5,16 @@ Whether something is down is read from the State after each log entry; ``tests/v
 
 from collections import Counter, defaultdict
 from dataclasses import dataclass
-from datetime import datetime
 from fnmatch import fnmatchcase
 from itertools import pairwise, takewhile
-from typing import Any
 
 from node.notify.settings import Chat, Mail, Receiver
 from node.state.event_queries import newest_events
 from node.state.state import ServiceState, State
 from node.zone.name import to_text
-from tests.incidents.cluster import EPOCH_MS, Attempt, Inbox, IncidentCluster
+from tests.incidents.cluster import Attempt, Inbox, IncidentCluster
+from tests.incidents.order_promises import Body, Turn, check_order, list_turns, position
 
-Body = dict[str, Any]
 AlertKey = tuple[str, str]
 """The event that opens an alert, and the subject."""
 
@@ -51,10 +49,6 @@ def is_selected(receiver: Receiver, event: str, severity: str, service: str) -> 
     if wanted.services and not any(fnmatchcase(service.rstrip("."), name) for name in wanted.services):
         return False
     return any(fnmatchcase(event, name) for name in wanted.events)
-
-
-def happened_s(body: Body) -> float:
-    return datetime.fromisoformat(body["at"]).timestamp() - EPOCH_MS / 1000
 
 
 def retry_s(failures: int) -> int:
@@ -244,7 +238,7 @@ class AlertBook:
         outage = self._outages.get(key)
         assert outage is not None, f"{key} is reported without an outage"
         # An override that expires may cause an outage, before the same entry starts a scheduled maintenance.
-        is_before_maintenance = _position(body) < self._maintenance_starts.get(body["data"]["service"], (0, 0))
+        is_before_maintenance = position(body) < self._maintenance_starts.get(body["data"]["service"], (0, 0))
         is_expected = outage.is_muted and not is_before_maintenance and key[1] not in self._failed_hosts
         assert not is_expected, f"{key} is reported although it is expected"
         assert not self._is_implied(key), f"{key} is reported to people while the service is down"
@@ -283,7 +277,7 @@ def check_alerts(cluster: IncidentCluster) -> None:
     for name, inbox in cluster.inboxes.items():
         # A receiver that rejects a message has had its chance.
         told = [attempt for attempt in inbox.events if attempt.outcome in ("accepted", "rejected")]
-        bodies = {_position(body): body for attempt in told for body in attempt.bodies}
+        bodies = {position(body): body for attempt in told for body in attempt.bodies}
         by_index = defaultdict(list)
         for (index, _), body in sorted(bodies.items()):
             by_index[index].append(body)
@@ -297,10 +291,6 @@ def check_alerts(cluster: IncidentCluster) -> None:
                 raise AssertionError(f"{name}, entry {state.index}: {error}; it got {sent}") from error
 
 
-def _position(body: Body) -> tuple[int, int]:
-    return body["index"], body["number"]
-
-
 # --- when and how often ---------------------------------------------------------------------------
 
 
@@ -310,19 +300,23 @@ def check_deliveries(cluster: IncidentCluster, inbox: Inbox) -> None:
     attempts_by_id: Counter[str] = Counter()
     accepted_s: dict[str, float] = {}
     failures: list[Attempt] = []
-    for previous, attempt in pairwise([None, *inbox.events]):
-        first = min(attempt.bodies, key=_position)
+    turns = list_turns(inbox.events)
+    for previous, turn in zip([None, *inbox.events], turns, strict=False):
+        attempt = turn.attempt
+        first = min(attempt.bodies, key=position)
         where = f"{name}, {attempt.at_s:.1f} s, {first['event']} {first['id']} from {attempt.node}"
         assert attempt.has_quorum, f"{where}: the node has no quorum, so its news may be old"
         _check_message(name, attempt, where)
         _check_refusal(cluster, inbox, attempt, previous, where)
+        check_order(turn, where)
 
         if previous is not None:
-            earlier = min(previous.bodies, key=_position)
-            assert _position(earlier) <= _position(first), f"{where}: it comes after newer events"
-            if earlier["id"] != first["id"]:
-                is_dropped = previous.outcome == "rejected" and attempts_by_id[earlier["id"]] >= 3
-                assert earlier["id"] in accepted_s or is_dropped, f"{where}: {earlier['id']} was given up"
+            waiting_ids = {body["id"] for body in turn.waiting}
+            finished = [body["id"] for body in previous.bodies if body["id"] not in waiting_ids]
+            for event_id in finished:
+                is_dropped = previous.outcome == "rejected" and attempts_by_id[event_id] >= 3
+                assert event_id in accepted_s or is_dropped, f"{where}: {event_id} was given up"
+            if finished:
                 failures = []
         if first["id"] in accepted_s:
             assert not is_calm(cluster, accepted_s[first["id"]] - TAKEOVER_S, attempt.at_s), (
@@ -330,18 +324,18 @@ def check_deliveries(cluster: IncidentCluster, inbox: Inbox) -> None:
             )
 
         waits = 0 if previous and _is_continued(inbox, previous) else len(failures)
-        _check_time(cluster, name, attempt, previous, waits, where)
+        _check_time(cluster, name, turn, previous, waits, where)
         if failures and is_calm(cluster, failures[0].at_s, attempt.at_s):
             assert attempt.node != failures[-1].node, f"{where}: no other node takes over"
             assert len(failures) < 3 or failures[-1].outcome != "rejected", f"{where}: it is not dropped"
 
-        attempts_by_id[first["id"]] += 1
+        attempts_by_id.update(body["id"] for body in attempt.bodies)
         if attempt.outcome == "accepted":
             accepted_s |= {body["id"]: attempt.at_s for body in attempt.bodies}
         elif not _is_continued(inbox, attempt):
             failures.append(attempt)
 
-    _check_senders(cluster, inbox)
+    _check_senders(cluster, inbox, turns)
 
 
 def _is_continued(inbox: Inbox, attempt: Attempt) -> bool:
@@ -364,14 +358,16 @@ def _check_refusal(
         assert attempt.is_notice or not was_single, f"{where}: a rejected text is repeated"
 
 
-def _check_senders(cluster: IncidentCluster, inbox: Inbox) -> None:
+def _check_senders(cluster: IncidentCluster, inbox: Inbox, turns: list[Turn]) -> None:
     """A sender finishes the events that have piled up. Any other event is first tried by the usual node."""
     usual_nodes = set()
-    for previous, attempt in pairwise(inbox.events):
+    for earlier, turn in pairwise(turns):
+        previous = earlier.attempt
+        attempt = turn.attempt
         if previous.outcome != "accepted" or not is_calm(cluster, previous.at_s - TAKEOVER_S, attempt.at_s):
             continue
         where = f"{inbox.receiver.name}, {attempt.at_s:.1f} s, from {attempt.node}"
-        waited_s = previous.ended_s - min(map(happened_s, attempt.bodies))
+        waited_s = previous.ended_s - turn.oldest_s
         if waited_s > 0 and cluster.state.format >= 4:
             assert attempt.node == previous.node, f"{where}: {previous.node} does not finish the waiting events"
         elif waited_s < -0.1:
@@ -385,21 +381,22 @@ def _check_message(name: str, attempt: Attempt, where: str) -> None:
     latest: dict[str, Body] = {}
     for body in attempt.bodies:
         earlier = latest.get(body["incident"], body)
-        is_in_order = earlier["phase"] == body["phase"] or _position(earlier) < _position(body)
+        is_in_order = earlier["phase"] == body["phase"] or position(earlier) < position(body)
         assert is_in_order, f"{where}: a failure and its recovery have changed places"
         latest[body["incident"]] = body
 
 
 def _check_time(
-    cluster: IncidentCluster, name: str, attempt: Attempt, previous: Attempt | None, failures: int, where: str
+    cluster: IncidentCluster, name: str, turn: Turn, previous: Attempt | None, failures: int, where: str
 ) -> None:
+    attempt = turn.attempt
     gather_s = GATHER_S if name in PEOPLE else 0
-    due_s = min(map(happened_s, attempt.bodies)) + gather_s
+    due_s = turn.oldest_s + gather_s
     if previous is not None:
         due_s = max(due_s, previous.ended_s + retry_s(failures))
 
     if is_calm(cluster, due_s - retry_s(failures) - TAKEOVER_S, attempt.at_s):
-        is_counted = not failures or is_calm(cluster, min(map(happened_s, attempt.bodies)), attempt.at_s)
+        is_counted = not failures or is_calm(cluster, turn.oldest_s, attempt.at_s)
         assert attempt.at_s > due_s - 0.1 or not is_counted, f"{where}: it was not due before {due_s:.1f} s"
         deadline_s = due_s + (gather_s if failures else 0) + 0.5
     else:  # the wait for a retry may begin again

@@ -327,7 +327,15 @@ def check_deliveries(cluster: IncidentCluster, inbox: Inbox) -> None:
         _check_time(cluster, name, turn, previous, waits, where)
         if failures and is_calm(cluster, failures[0].at_s, attempt.at_s):
             assert attempt.node != failures[-1].node, f"{where}: no other node takes over"
-            assert len(failures) < 3 or failures[-1].outcome != "rejected", f"{where}: it is not dropped"
+            if failures[-1].outcome == "rejected":
+                refused = min(failures[-1].bodies, key=position)
+                if position(refused) > min(map(position, turn.waiting)):
+                    # It has overtaken, so it is dropped only when the first node's turn has come again.
+                    assert attempts_by_id[refused["id"]] <= max(2, len(cluster.state.members)), (
+                        f"{where}: it is not dropped"
+                    )
+                else:
+                    assert len(failures) < 3, f"{where}: it is not dropped"
 
         attempts_by_id.update(body["id"] for body in attempt.bodies)
         if attempt.outcome == "accepted":

@@ -1,6 +1,7 @@
 """A critical event overtakes the warnings of other services, and none is lost or doubled."""
 
 import asyncio
+import dataclasses
 import random
 from collections import Counter
 
@@ -172,3 +173,16 @@ def test_outage_is_sent_at_once_and_only_once_although_the_sender_changes() -> N
     )
     assert len({node for node, _ in world.accepted}) == 2
     assert world.log.state.receivers["ops"].ahead == ()
+
+
+def test_event_that_overtakes_does_not_inherit_the_failures_of_a_warning():
+    backlog = Backlog("abD")
+    step = backlog.find_step()
+    assert step.ahead
+
+    def attempts_after(failures):
+        return backlog.schedule.count_attempts(
+            dataclasses.replace(step, progress=replace(step.progress, failures=failures))
+        )
+
+    assert [attempts_after(failures) for failures in (5, 6, 7)] == [1, 2, 3]

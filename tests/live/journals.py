@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 
+from node.state.joined_writes import split
 from node.state.model.command import decode
 from raft.consensus.pysyncobj_adapter import NO_OPERATION, REGULAR
 from raft.storage.journal_records import read_header, replay
@@ -38,8 +39,10 @@ class CommittedEntries:
         """Return the writes that were applied more than once."""
         request_ids: dict[str, set[object]] = {}
         for index, (command, _) in self._entries.items():
-            for name, request_id in _writes(command):
-                request_ids.setdefault(name, set()).add(request_id or index)
+            entry = command.removeprefix(REGULAR)
+            for number, part in enumerate(split(entry) or [entry]):
+                for name, request_id in _writes(part):
+                    request_ids.setdefault(name, set()).add(request_id or (index, number))
         return {name: len(found) for name, found in request_ids.items() if len(found) > 1}
 
     def __len__(self) -> int:
@@ -57,5 +60,5 @@ def _writes(command: bytes) -> list[tuple[str, tuple[str, int | str] | None]]:
     names = {found.decode() for found in WRITE.findall(command)}
     if not names:
         return []
-    request_id = decode(command.removeprefix(REGULAR)).request_id
+    request_id = decode(command).request_id
     return [(name, request_id and (request_id.client, request_id.key)) for name in sorted(names)]

@@ -30,8 +30,9 @@ from node.probe.result import ProbeResult
 from node.probe.web_servers import Backoff, Experience, WebServer, WebServers
 from node.zone.name import Name
 
-CONNECTIONS_MAX = 2_000
-ZONE_CONNECTIONS_MAX = 50
+CONNECTIONS_MAX = 200
+"""A probe that keeps its connection costs about half as much again, so a node with many servers keeps only some."""
+ZONE_CONNECTIONS_MAX = 20
 """For the checks of limited clients in one zone. All such zones together get half of the connections."""
 _DESCRIPTORS_RESERVED = 2_048
 """Probes, clients and files need these first."""

@@ -175,8 +175,7 @@ class Compaction:
         if worker is None:
             if self._is_received:
                 self._start(self._read_received, self._install)
-            # A snapshot would hide that its last indexes still wait for their command.
-            elif self._is_due() and not self.is_paused and not self._engine.count_open_spacers():
+            elif self._is_due() and self._may_begin():
                 self._begin()
         elif worker.done():
             self._worker = None
@@ -241,6 +240,10 @@ class Compaction:
     def compact_through(self, index: int) -> None:
         """Make a snapshot due that includes this applied entry, and keep no trailing entries before it."""
         self._obsolete_index = index
+
+    def _may_begin(self) -> bool:
+        """A snapshot that ends with spacers would hide that their indexes still wait for their command."""
+        return not self.is_paused and not self._engine.count_open_spacers()
 
     def _is_due(self) -> bool:
         if self.index < self._obsolete_index or (self._store is not None and self._store.written.damage):
@@ -437,7 +440,7 @@ class Compaction:
 
     def take_snapshot(self) -> bool:
         """Start a snapshot although none is due; False if that is not possible now."""
-        if self.is_busy or self.is_paused or self._engine.applied_index <= max(self.index, 1):
+        if self.is_busy or not self._may_begin() or self._engine.applied_index <= max(self.index, 1):
             return False
         self._begin()
         return True

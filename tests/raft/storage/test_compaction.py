@@ -160,6 +160,16 @@ def test_repair_is_disturbed_neither_by_the_leader_nor_by_a_due_snapshot(node: S
     assert [copy.reason for copy in list_copies(node.data_dir)] == ["repair"]
 
 
+def test_snapshot_for_a_repair_does_not_end_with_spacers(
+    node: StoredCore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node.apply_up_to(5)
+    with monkeypatch.context() as patch:
+        patch.setattr(node.compaction._engine, "count_open_spacers", lambda: 2)
+        assert not node.compaction.take_snapshot()
+    assert node.compaction.take_snapshot()
+
+
 def test_only_one_snapshot_is_written_at_a_time(node: StoredCore) -> None:
     """Both would write to the same file."""
     node.apply_up_to(5)

@@ -35,7 +35,9 @@ import pathlib, runpy, sys, threading, time
 def list_modules():
     request = pathlib.Path("request")
     while True:
-        is_importing = any("importlib._bootstrap" in frame.f_code.co_filename for frame in walk_frames())
+        # Apprise imports its plugins one by one, with other work in between.
+        importers = "importlib._bootstrap", "apprise/manager.py"
+        is_importing = any(name in frame.f_code.co_filename for frame in walk_frames() for name in importers)
         if request.exists() and not is_importing:
             # An order would wait two minutes for the name server, which does not exist.
             sys.modules["node.daemon.acme_renewer"].CONFIRM_S_MAX = 0

@@ -21,6 +21,7 @@ from node.state.apply.classes import compile_stack, zone_conflict
 from node.state.model.class_types import ClassRRset, ClassState
 from node.state.publishers import answering_publisher, iter_publishers, mirrored_names
 from node.state.state import AliasState, ServiceState, State
+from node.state.zone_queries import has_begun_signing
 from node.zone.class_map import make_stack
 from node.zone.dnssec.keys import Keyring, ZoneKey
 from node.zone.dnssec.signer import sign_like
@@ -321,7 +322,7 @@ class ClassViews:
 
         if before.signing is not state.signing or view is not self._view:
             zones = {zone for zone, _ in (*view.below, *view.services)}
-            keys = {zone: state.signing[zone].keys for zone in zones if zone in state.signing}
+            keys = {zone: state.signing[zone].keys for zone in zones if has_begun_signing(state, zone)}
             if keys != view.keys:
                 view = replace(view, keys=keys)
 

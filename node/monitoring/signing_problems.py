@@ -3,11 +3,12 @@
 from collections.abc import Iterator
 from typing import Literal
 
-from node.api_types.builders.dnssec import describe_step
+from node.api_types.builders.dnssec import describe_queued_zones, describe_step
 from node.api_types.problems import StatusProblem
 from node.api_types.times import format_time
 from node.monitoring.problem_rows import problem_row
 from node.monitoring.zone_problems import DAY_S, SIGNATURE_DAYS
+from node.state.apply.signing import find_queued_zones
 from node.state.state import State, ZoneSigning
 from node.zone.dnssec.signer import CLOCK_ERROR_S, VALIDITY_S
 from node.zone.name import format_name
@@ -15,6 +16,8 @@ from node.zone.name import format_name
 
 def find_signing_problems(state: State, now_s: int) -> Iterator[StatusProblem]:
     """Report why resolvers refuse signed zones now or will soon, and the steps that wait for an operator."""
+    if queued := find_queued_zones(state, state.signing):
+        yield problem_row("signing_queued", "note", describe_queued_zones(queued), "qdns dnssec status")
     for zone, signing in state.signing.items():
         name = format_name(zone)
         left_s = signing.valid_until_s - now_s

@@ -22,6 +22,7 @@ from node.health.selection import SERVICE_TYPES, record_of
 from node.health.service import HostName, RecordValue
 from node.state.publishers import find_publisher, iter_publishers, mirrored_names, record_values
 from node.state.state import FormerRecord, FormerRecords, Publisher, ServiceState, State
+from node.state.zone_queries import has_begun_signing
 from node.util.times import is_in_future
 from node.zone.address_hints import SVCB_TYPES, iter_literal_hints
 from node.zone.budget import try_charge
@@ -123,7 +124,11 @@ def with_former_records(
         old = before.zones.get(apex)
         if old is not None:
             lost = _zone_losses(old, after.zones.get(apex), names)
-            if before.signing is not after.signing and apex in after.signing and apex not in before.signing:
+            if (
+                before.signing is not after.signing
+                and has_begun_signing(after, apex)
+                and not has_begun_signing(before, apex)
+            ):
                 lost += _unsigned_class_losses(before, apex)
             if lost:
                 losses[apex] = lost

@@ -7,6 +7,12 @@ from node.zone.rrset import AAAA, NS, A
 from node.zone.zone import Zone
 
 
+def has_begun_signing(state: State, zone: Name) -> bool:
+    """Return whether the cluster signs a zone, and the zone does not wait for its turn any more."""
+    signing = state.signing.get(zone)
+    return signing is not None and not signing.is_queued
+
+
 def is_signed_elsewhere(state: State, zone: Zone) -> bool:
     """Return whether the zone has signatures of another signer, which any change here would make invalid."""
     return zone.name not in state.signing and zone.is_signed

@@ -13,12 +13,14 @@ from node.api.http.problem_details import Problem
 from node.api.http.routes import ALLOW_EMPTY, Route
 from node.api.v1.bulk import propose_plan, require_permitted, try_plan
 from node.api.v1.dnssec import SignBody, require_few_names, sign
+from node.api_types.builders.dnssec import describe_queued_zones
 from node.api_types.plans import (
     AppliedPlan,
     TriedPlan,
 )
 from node.health.service import host_names, service_problem
 from node.state.all_kinds import read_command
+from node.state.apply.signing import find_queued_zones
 from node.state.changes import plan as wire
 from node.state.changes.plan import (
     NOTHING_TO_KEEP,
@@ -180,12 +182,14 @@ def _plan_signing(context: ApiContext, request: Request, builder: PlanBuilder) -
             unsigned.append(wanted)
         elif difference := _describe_other_signing(builder.state, wanted):
             request.warnings.append(f"dnssec has no effect on {format_name(wanted.zone)}, which {difference}")
+    if queued := find_queued_zones(builder.state, (wanted.zone for wanted in builder.desired.signed)):
+        request.warnings.append(f"{describe_queued_zones(queued)}; see qdns dnssec status")
     if not unsigned:
         return
     _require_no_keys(builder.desired, {wanted.zone for wanted in unsigned})
     sizes = _count_names(builder.state, builder.desired)
     hint = "apply the files before that zone first, without --prune, and go on in the same way"
-    require_few_names({wanted.zone: sizes[wanted.zone] for wanted in unsigned}, hint)
+    require_few_names(builder.state, {wanted.zone: sizes[wanted.zone] for wanted in unsigned}, hint)
     for wanted in unsigned:
         text = f"{wanted.algorithm}, {'NSEC3' if wanted.nsec3 else 'NSEC'}"
         builder.append(PlanDifference("added", "dnssec", format_name(wanted.zone), text))

@@ -26,6 +26,7 @@ from node.state.apply.signing import SIGNED_NAMES_MAX, roll_problem
 from node.state.draft import CHANGED_NAMES_MAX
 from node.state.model.command_types import NoteDs, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, State, ZoneSigning
+from node.util import format_rules
 from node.util.shell import quote_word
 from node.zone.check import iter_signing_findings
 from node.zone.dnssec.key_algorithms import RSA_ALGORITHMS
@@ -136,11 +137,13 @@ def sign(context: ApiContext, zone: Name, body: SignBody) -> SignZone:
         return SignZone(zone, keyring.new_key(zone, ALGORITHMS[body.algorithm]), _now_s(context), body.nsec3)
 
 
-def require_few_names(sizes: Mapping[Name, int], hint: str) -> None:
-    """Raise ``Problem`` if one entry cannot sign zones with these numbers of names, and say how many fit.
+def require_few_names(state: State, sizes: Mapping[Name, int], hint: str) -> None:
+    """Raise ``Problem`` if one change cannot sign zones with these numbers of names, and say how many fit.
 
-    The log enforces the limit, but it would blame a single zone.
+    The log enforces the limit of the older formats, but it would blame a single zone.
     """
+    if format_rules.queues_signing(state.format):
+        return
     names = 0
     for count, (apex, size) in enumerate(sizes.items()):
         # A small zone is signed at once, and of a larger one only the apex.
@@ -150,7 +153,7 @@ def require_few_names(sizes: Mapping[Name, int], hint: str) -> None:
                 f"one change can sign at most {CHANGED_NAMES_MAX} names, "
                 f"which is enough only for the {count} zones before {format_name(apex)}"
             )
-            raise Problem("too_large", detail, hint)
+            raise Problem("too_large", detail, f"{hint}; this limit ends with qdns upgrade finish")
 
 
 def sign_with_keys(context: ApiContext, zone: Name, body: SignBody) -> tuple[SignZone, list[str]]:

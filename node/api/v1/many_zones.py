@@ -237,5 +237,5 @@ def post_dnssec(context: ApiContext, request: Request) -> Reply:
 
     write.add_zones(zones, plan_zone)
     signed = (apex for apex in zones if format_name(apex) not in write.skipped)
-    require_few_names({apex: len(state.zones[apex].nodes) for apex in signed}, SPLIT_HINT)
+    require_few_names(state, {apex: len(state.zones[apex].nodes) for apex in signed}, SPLIT_HINT)
     return write.propose(body.plan)

@@ -4,6 +4,7 @@ from typing import Any
 
 import httpx
 import pytest
+from msgspec.structs import replace
 
 from node.api.v1 import many_zones, records, selected_writes
 from node.state.apply import tokens
@@ -140,7 +141,14 @@ def test_too_many_bytes_are_refused(api: Api, monkeypatch: pytest.MonkeyPatch) -
     assert send(api, "add", "*.shop").status_code == 413
 
 
-def test_refusal_to_sign_says_how_many_zones_fit(api: Api) -> None:
+def test_zones_that_one_entry_cannot_sign_are_queued(api: Api) -> None:
+    add_customers(api.cluster, *(f"z{number:03}.shop" for number in range(101)))
+    assert send(api, "sign", "*.shop").status_code == 200
+    assert sum(signing.is_queued for signing in api.cluster.state.signing.values()) == 101
+
+
+def test_refusal_of_format_5_says_how_many_zones_fit(api: Api) -> None:
+    api.cluster.state = replace(api.cluster.state, format=5)
     add_customers(api.cluster, *(f"z{number:03}.shop" for number in range(101)))
     assert "only for the 100 zones before z100.shop" in send(api, "sign", "*.shop").json()["detail"]
     assert send(api, "sign", "", zones=[f"z{number:03}.shop" for number in range(100)]).status_code == 200

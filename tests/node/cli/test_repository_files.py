@@ -3,20 +3,25 @@
 import io
 import json
 import re
+from itertools import product
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 import tomli
 from immutables import Map
 from msgspec.structs import replace
 
+from node.api.waiting import all_servers
 from node.cli.errors import ExitCode
 from node.config.model import PARTIAL_LINE
 from node.state.apply.settings import SETTINGS as CLUSTER_SETTINGS
+from node.state.apply.signing import signing_work
 from node.state.model.settings_types import ClusterSettings
 from node.state.model.zone_settings import zone_settings
 from node.state.zone_lifetimes import RESTORED
 from node.zone.name import format_name, from_text
+from node.zone.rrset import DS
 from tests.support.api.fake_cluster import ZONE, Api, FakeCluster
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body
 from tests.support.cli.results import RunCommands
@@ -223,14 +228,75 @@ def test_large_new_zone_is_signed_in_the_same_change(cluster: FakeCluster, run_c
     assert ONE in cluster.state.signing
 
 
-def test_too_many_zones_to_sign_are_refused_with_the_way_to_split(run_commands: RunCommands) -> None:
-    def sign_many(count: int) -> str:
-        names = (f"c{number:03}.test" for number in range(count))
-        return "".join(
-            zone(name, SERVERS, "dnssec = true", "records = 'mail 60 A 192.0.2.25'") + service(f"www.{name}")
-            for name in names
-        )
+def sign_many(count: int) -> str:
+    names = (f"c{number:03}.test" for number in range(count))
+    return "".join(
+        zone(name, SERVERS, "dnssec = true", "records = 'mail 60 A 192.0.2.25'") + service(f"www.{name}")
+        for name in names
+    )
 
+
+def test_queued_zones_are_shown_as_unsigned(run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(all_servers, "WAIT_S", 0)
+    write("all.toml", sign_many(150))
+    planned, applied, again, waited, status, zone_status, ds = run_commands(
+        "plan -f all.toml",
+        "apply -f all.toml",
+        "plan -f all.toml",
+        "apply -f all.toml --wait all",
+        "status",
+        "dnssec status c007.test",
+        "dnssec ds c007.test",
+    )
+    assert "the nodes sign 150 zones in the background" in planned.err
+    assert applied.code == 0, applied.err
+    assert "the nodes sign 150 zones in the background" in applied.err
+    assert "150 zones are not signed yet" in again.err
+    assert waited.code == ExitCode.UNCONFIRMED
+    assert "DNSSEC: 150 zones are not signed yet" in waited.err
+    assert "150 zones are not signed yet" in status.out
+    assert "not signed yet" in zone_status.out
+    assert "should have no DS yet" in ds.err
+
+
+def test_undo_deletes_queued_and_signed_zones(cluster: FakeCluster, run_commands: RunCommands) -> None:
+    hosts = "\n".join(f"host{number} 60 A 192.0.2.1" for number in range(1_100))
+    large = zone("one.test", SERVERS, "dnssec = true", f"records = '''\n{hosts}'''")
+    write("all.toml", sign_many(150) + large + zone("sub.c000.test", SERVERS, "dnssec = true"))
+    run_commands("apply -f all.toml")
+    index = cluster.state.index
+    parent = from_text("c000.test")
+    child = from_text("sub.c000.test")
+    for days, apex in product(range(3), (parent, child, ONE)):
+        for command in filter(None, signing_work(cluster.state, apex, cluster.now_ms // 1000 + days * 86_400)):
+            cluster.do(command)
+    assert cluster.state.signing[ONE].step == "signed"
+    assert cluster.state.zones[parent].get(child, DS) is not None
+    (result,) = run_commands(f"undo {index} --yes --accept-loss")
+    assert result.code == 0, result.err
+    assert set(cluster.state.zones) == {ZONE}
+    assert not cluster.state.signing
+
+
+def test_queued_zone_is_signed_when_it_is_restored(
+    cluster: FakeCluster, run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.api.v1.zone_restore._check_ds", AsyncMock())
+    write("all.toml", sign_many(150) + zone("one.test", SERVERS, "dnssec = true"))
+    *_, restored = run_commands(
+        "apply -f all.toml",
+        "backup create all.qdns",
+        "zone delete one.test --yes",
+        "restore all.qdns --zone one.test",
+    )
+    assert restored.code == 0, restored.err
+    assert cluster.state.zones[ONE].is_signed
+
+
+def test_format_5_refuses_too_many_zones_to_sign_with_the_way_to_split(
+    cluster: FakeCluster, run_commands: RunCommands
+) -> None:
+    cluster.state = replace(cluster.state, format=5)
     write("all.toml", sign_many(150))
     write("first.toml", sign_many(100))
     refused, first, rest = run_commands("apply -f all.toml", "apply -f first.toml", "apply -f all.toml")

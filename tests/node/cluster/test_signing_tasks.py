@@ -14,9 +14,9 @@ from node.api_types.builders.dnssec import signing_row
 from node.cluster.parent_ds import DsUnknown, ParentDs
 from node.cluster.signing_tasks import BUSY_NAMES_MAX, DAY_S, DS_QUERIES_PER_PARENT_MAX, SigningTasks
 from node.config.schema import ZoneDnssecTable
-from node.state.apply.signing import SIGNED_NAMES_MAX, signing_work
+from node.state.apply.signing import SIGNED_NAMES_MAX, SIGNED_ZONES_MAX, signing_work
 from node.state.machine import apply_entry
-from node.state.model.command import ChangeZone, Command, DeleteZone, Entry, Member, PutZone, Seed
+from node.state.model.command import BatchCommand, ChangeZone, Command, DeleteZone, Entry, Member, PutZone, Seed
 from node.state.model.command_types import KeepSignatures, NoteDs, PutRRset, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, State, ZoneSigning
 from node.util.faults import faults
@@ -114,6 +114,18 @@ class Scene:
     def sign(self) -> ZoneSigning:
         assert isinstance(self.do(SignZone(ZONE, KEYRING.new_key(ZONE), self.now_s)), Accepted)
         return self.state.signing[ZONE]
+
+
+def test_any_leader_signs_the_queued_zones() -> None:
+    scene = Scene()
+    zones = [from_text(f"z{number}.test") for number in range(SIGNED_ZONES_MAX + 1)]
+    creations = [PutZone(zone, SETTINGS) for zone in zones]
+    scene.do(BatchCommand((*creations, *(SignZone(zone, KEYRING.new_key(zone), NOW_S) for zone in zones))))
+    asyncio.run(scene.tasks.check_ds_once())
+    assert scene.proposed == []
+    scene.run()
+    assert {signing.step for signing in scene.state.signing.values()} == {"signed"}
+    assert findings(scene.state.zones[zones[-1]], NOW_S) == []
 
 
 def test_the_configuration_signs_zones() -> None:

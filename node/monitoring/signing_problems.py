@@ -19,6 +19,8 @@ def find_signing_problems(state: State, now_s: int) -> Iterator[StatusProblem]:
     if queued := find_queued_zones(state, state.signing):
         yield problem_row("signing_queued", "note", describe_queued_zones(queued), "qdns dnssec status")
     for zone, signing in state.signing.items():
+        if signing.is_queued:
+            continue
         name = format_name(zone)
         left_s = signing.valid_until_s - now_s
         if signing.valid_until_s and left_s < SIGNATURE_DAYS * DAY_S:
@@ -46,7 +48,7 @@ def expired_signatures_reason(state: State, now_s: int) -> str:
     """
     last_end_s = 0
     for signing in state.signing.values():
-        if signing.step != "unsign":
+        if signing.step != "unsign" and not signing.is_queued:
             last_end_s = max(last_end_s, max(signing.time_s, signing.ahead_s) + VALIDITY_S)
             if last_end_s >= now_s:
                 return ""

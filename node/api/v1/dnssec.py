@@ -22,7 +22,7 @@ from node.api.v1.responses import write_response
 from node.api_types.builders.dnssec import replica_warnings, signing_row
 from node.api_types.dnssec import PrivateKey, PrivateKeys, SignedZone, ZoneSigned
 from node.imports.keys import GivenKey, choose_keys, opt_out_flags, require_one_nsec3_chain
-from node.state.apply.signing import SIGNED_NAMES_MAX, roll_problem
+from node.state.apply.signing import SIGNED_NAMES_MAX, describe_present_signing, roll_problem
 from node.state.draft import CHANGED_NAMES_MAX
 from node.state.model.command_types import NoteDs, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, State, ZoneSigning
@@ -162,7 +162,7 @@ def sign_with_keys(context: ApiContext, zone: Name, body: SignBody) -> tuple[Sig
     if zone in state.signing:
         raise Problem(
             "conflict",
-            f"{format_name(zone)} is already signed",
+            f"{format_name(zone)} {describe_present_signing(state.signing[zone])}",
             f"qdns dnssec status {quote_word(format_name(zone))}",
         )
     present = named_zone(state, format_name(zone))

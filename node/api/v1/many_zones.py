@@ -22,7 +22,7 @@ from node.api_types.field_types import Row
 from node.api_types.writes import SelectionWritten
 from node.state.apply.classes import find_class_rrset
 from node.state.apply.rrset_edits import RRsetEdit
-from node.state.apply.signing import find_own_rrset
+from node.state.apply.signing import describe_present_signing, find_own_rrset
 from node.state.apply.zone_import import IMPORTS_MAX
 from node.state.model.class_types import ChangeClassRRset
 from node.state.model.command import ChangeZone, PutZone, Step
@@ -229,7 +229,7 @@ def post_dnssec(context: ApiContext, request: Request) -> Reply:
         label = format_name(apex)
         # Signing again would cancel a ``dnssec unsign`` that is under way, which only a named zone can mean.
         if apex in state.signing and not zones[apex]:
-            write.skipped[label] = "it is already signed"
+            write.skipped[label] = f"it {describe_present_signing(state.signing[apex])}"
             return (), None
         return write.plan(
             label, BatchOperation("PUT", path_of("zones", to_text(apex), "dnssec"), options)

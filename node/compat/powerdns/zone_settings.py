@@ -95,12 +95,21 @@ def refuse_while_ending(zone: Name, wanted: str) -> Problem:
     )
 
 
+def _format_nsec3(state: State, zone: Zone) -> str:
+    """Return the NSEC3PARAM that a zone has, or gets when its turn to be signed comes; empty for NSEC."""
+    signing = state.signing.get(zone.name)
+    if signing is not None:
+        return rdata_to_text(NSEC3PARAM, signing.nsec3_settings.encode()) if signing.nsec3 else ""
+    rrset = zone.get(zone.name, NSEC3PARAM)
+    return "" if rrset is None else rdata_to_text(NSEC3PARAM, rrset.rdatas[0])
+
+
 def zone_row(state: State, zone: Zone) -> Row:
     """Show a zone without its records."""
     stored = {key: values[0] for key, values in state.zone_metadata.get(zone.name, ()) if values}
     serial = zone.serial if is_loaded(state, zone.name) else 0
-    is_signed = zone.is_signed and find_ending_signing(state, zone.name) is None
-    nsec3 = zone.get(zone.name, NSEC3PARAM) if is_signed else None
+    # In PowerDNS, "dnssec" means that the zone has keys. So it is true for a queued zone, and false turns that off.
+    has_keys = (zone.is_signed or zone.name in state.signing) and find_ending_signing(state, zone.name) is None
     row: Row = DEFAULTS | {
         "id": zone_id(zone.name),
         "name": to_text(zone.name),
@@ -111,9 +120,9 @@ def zone_row(state: State, zone: Zone) -> Row:
         "edited_serial": serial,
         "notified_serial": serial,
         "last_check": 0,
-        "dnssec": is_signed,
+        "dnssec": has_keys,
         "presigned": zone.is_signed and zone.name not in state.signing,
-        "nsec3param": "" if nsec3 is None else rdata_to_text(NSEC3PARAM, nsec3.rdatas[0]),
+        "nsec3param": _format_nsec3(state, zone) if has_keys else "",
         "soa_edit_api": stored.get("soa_edit_api", ""),
         "api_rectify": "api_rectify" in stored,
         "account": stored.get("account", ""),

@@ -128,6 +128,14 @@ def test_any_leader_signs_the_queued_zones() -> None:
     assert findings(scene.state.zones[zones[-1]], NOW_S) == []
 
 
+def test_the_configuration_does_not_sign_a_queued_zone_again() -> None:
+    scene = Scene({ZONE: ZoneDnssecTable()})
+    queued = ZoneSigning((KEYRING.new_key(ZONE),), False, NOW_S, "signing", NOW_S, 1, is_queued=True)
+    scene.state = msgspec.structs.replace(scene.state, signing=scene.state.signing.set(ZONE, queued))
+    assert SignZone not in scene.run()
+    assert scene.state.zones[ZONE].is_signed
+
+
 def test_the_configuration_signs_zones() -> None:
     scene = Scene(
         {ZONE: ZoneDnssecTable(algorithm="ed25519", nsec3=True)}, problem="ns2 has no [encryption] secret"

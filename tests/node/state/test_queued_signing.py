@@ -3,10 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
+from node.compat.powerdns.zone_settings import zone_row
+from node.monitoring.signing_problems import expired_signatures_reason, find_signing_problems
 from node.state.apply.signing import SIGNED_ZONES_MAX, find_queued_zones
-from node.state.model.command import BatchCommand, ChangeZone, CommitImport, PutZone, StageImport, Step
-from node.state.model.command_types import PutRRset, SignZone, UnsignZone
+from node.state.model.command import BatchCommand, ChangeZone, Command, CommitImport, PutZone, StageImport, Step
+from node.state.model.command_types import NoteDs, PutRRset, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, Refused, Result
+from node.zone.dnssec.keys import ALGORITHMS
 from node.zone.name import Name, from_text
 from node.zone.rrset import CDS, DNSKEY, DS, NS, RRSIG, make_rrset
 from tests.support.state.machine import SETTINGS, ZONE, rrset
@@ -131,8 +134,71 @@ def test_earlier_import_cannot_bring_a_key() -> None:
     assert isinstance(cluster.do(CommitImport(ZONE, "a", 1)).result, Refused)
 
 
-def test_queued_zone_can_be_unsigned() -> None:
+@pytest.mark.parametrize(
+    "command",
+    [
+        ChangeZone(ZONE, (STRANGER,), serial=7, if_serial=2),
+        StageImport("a", ZONE, part=0, changes=(STRANGER,), if_serial=2),
+        ChangeZone(ZONE, (PutRRset(replace(STRANGER.rrset, disabled=True)),)),
+    ],
+)
+def test_queued_zone_takes_no_keys(command: Command) -> None:
+    """Any writer may import keys into an unsigned zone, and the serial does not show that it was queued since."""
     cluster = queued()
-    cluster.do(UnsignZone(ZONE, TIME_S, force=True))
+    assert cluster.zone.serial == 2
+    result = cluster.do(command).result
+    assert isinstance(result, Refused)
+    assert "waits to be signed" in result.detail
+
+
+@pytest.mark.parametrize("force", [False, True])
+def test_queued_zone_is_unsigned_at_once(force: bool) -> None:
+    cluster = queued()
+    cluster.do(UnsignZone(ZONE, TIME_S, force))
     assert ZONE not in cluster.state.signing
     assert not cluster.zone.is_signed
+
+
+def test_queued_zone_with_a_confirmed_ds_waits_for_its_removal() -> None:
+    cluster = queued()
+    cluster.do(NoteDs(ZONE, TIME_S, (KEY.tag,), DAY_S))
+    cluster.do(UnsignZone(ZONE, TIME_S))
+    assert cluster.step == "withdraw-ds"
+    assert findings(cluster.zone) == []
+
+
+def test_queued_zone_is_not_called_signed() -> None:
+    result = queued().do(SignZone(ZONE, KEY, TIME_S)).result
+    assert isinstance(result, Refused)
+    assert "already waits to be signed" in result.detail
+
+
+def test_queued_zone_has_no_signatures_with_a_wrong_time() -> None:
+    state = queued().state
+    assert [row.code for row in find_signing_problems(state, TIME_S - DAY_S)] == ["signing_queued"]
+    assert not expired_signatures_reason(state, TIME_S + 30 * DAY_S)
+
+
+def test_powerdns_shows_the_settings_of_a_queued_zone() -> None:
+    """A request changes only what differs from this row, so ``dnssec: false`` would have no effect."""
+    cluster = queued(nsec3=True)
+    row = zone_row(cluster.state, cluster.zone)
+    assert row["dnssec"]
+    assert row["nsec3param"] == "1 0 0 -"
+
+
+def test_index_of_the_apex_rises_if_the_leader_removes_a_foreign_key() -> None:
+    """A conditional write would otherwise bring back a key whose algorithm has no signatures."""
+    cluster = signed()
+    cluster.do(ChangeZone(ZONE, (STRANGER,)))
+    key = KEYRING.new_key(ZONE, ALGORITHMS["ed25519"])
+    cluster.do(RollKey(ZONE, key, TIME_S))
+    index = cluster.zone.nodes[ZONE].index
+    for days in range(1, 4):
+        cluster.keep(TIME_S + days * DAY_S)
+    assert cluster.step == "replace-ds"
+    assert cluster.zone.nodes[ZONE].index == index
+    cluster.do(NoteDs(ZONE, TIME_S + 3 * DAY_S, (key.tag,), 60))
+    cluster.keep(TIME_S + 4 * DAY_S)
+    assert cluster.step == "withdraw-key"
+    assert cluster.zone.nodes[ZONE].index > index

@@ -37,14 +37,7 @@ _STATUS_LINE = re.compile(rb"(HTTP/1\.[01]) +([1-5][0-9][0-9])(?: [^\r]*)?\r?")
 class HttpReader:
     """Parses one response; ``status`` is 0 until the final header is complete."""
 
-    def __init__(
-        self, *, wants_body: bool, method: str = "GET", is_decided: Callable[[], bool] = lambda: False
-    ) -> None:
-        """Prepare to read one response.
-
-        ``is_decided`` returns whether ``status`` and ``location`` are enough to judge the response. If they are,
-        even a bad body does not count.
-        """
+    def __init__(self, *, wants_body: bool, method: str = "GET") -> None:
         self.status = 0
         self.location = ""
         """Target of a redirect, one character for each byte; empty for other responses."""
@@ -57,7 +50,6 @@ class HttpReader:
         self._has_no_body = False
         self._wants_body = wants_body
         self._method = method
-        self._is_decided = is_decided
         self._buffer = bytearray()
         """The header so far. httptools has no limit, so it gets a header only when that is complete."""
         self._searched_bytes = 0
@@ -70,8 +62,12 @@ class HttpReader:
         self._parser: httptools.HttpResponseParser
         self._message: _Message
 
-    def feed(self, data: bytes) -> bool:
-        """Parse more data; return whether enough has been read. Raises ``ProbeFailed``."""
+    def feed(self, data: bytes, is_decided: Callable[[], bool] = lambda: False) -> bool:
+        """Parse more data; return whether enough has been read. Raises ``ProbeFailed``.
+
+        ``is_decided`` returns whether ``status`` and ``location`` are enough to judge the response. If they are,
+        even a bad body does not count.
+        """
         if self.status:
             return self._feed_body(data)
         self._buffer += data
@@ -80,7 +76,7 @@ class HttpReader:
             status = self._parse_head(head)
             del self._buffer[:end]
             if status >= 200 or status == 101:
-                return self._begin_body(status, is_version_1_1=head.startswith(b"HTTP/1.1"))
+                return self._begin_body(status, is_decided, is_version_1_1=head.startswith(b"HTTP/1.1"))
             # This was an interim response (RFC 9110 section 15.2).
             self._interim_count += 1
             if self._interim_count == RESPONSES_MAX:
@@ -157,7 +153,7 @@ class HttpReader:
             return bool(self._parser.get_status_code() == 101)
         return True
 
-    def _begin_body(self, status: int, *, is_version_1_1: bool) -> bool:
+    def _begin_body(self, status: int, is_decided: Callable[[], bool], *, is_version_1_1: bool) -> bool:
         self.status = status
         fields = self._message.fields
         if status in _REDIRECTS:
@@ -169,7 +165,7 @@ class HttpReader:
         )
         if b"transfer-encoding" in fields:
             self._chunks = _ChunkDecoder()
-        if self._has_no_body or self._is_decided():
+        if self._has_no_body or is_decided():
             return True
         # Clients refuse a response whose length is unclear, so this counts even if the body is not wanted.
         if fields.get(b"transfer-encoding", b"chunked").lower() != b"chunked":

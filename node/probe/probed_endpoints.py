@@ -3,6 +3,7 @@
 import ipaddress
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
+from itertools import chain
 
 from node.health.check import Check
 from node.health.service import HostName, IpAddress
@@ -58,11 +59,10 @@ class ProbedEndpoints:
             isolation.watch(probe, is_reference=True)
 
     def __len__(self) -> int:
-        return sum(len(probes) for probes in self._probes.values())
+        return sum(map(len, self._probes.values()))
 
     def endpoints(self) -> Iterator[EndpointProbe]:
-        for probes in self._probes.values():
-            yield from probes.values()
+        return chain.from_iterable(map(dict.values, self._probes.values()))
 
     def remote_endpoints(self) -> Iterator[EndpointProbe]:
         return (probe for probe in self.endpoints() if probe.is_remote)

@@ -57,12 +57,14 @@ class Suspicions:
         servers: WebServers,
         substitutes: Substitutes,
         probe_in: Callable[[EndpointProbe, float], bool],
+        put_first: Callable[[EndpointProbe], None],
         tell_others: Callable[[bytes], None],
         clock_s: Callable[[], float],
     ) -> None:
         """``tell_others`` gets what the other nodes must ``receive``.
 
         ``probe_in`` lets a probe begin within some seconds, and returns whether it had to be moved for that.
+        ``put_first`` is for ``Sweeps``.
         """
         self._find = find
         self._servers = servers
@@ -71,7 +73,9 @@ class Suspicions:
         self._probe_in = probe_in
         self._tell_others = tell_others
         self._clock_s = clock_s
-        self._sweeps = Sweeps(servers, substitutes.may_probe_early, lambda probe: probe_in(probe, 0.0))
+        self._sweeps = Sweeps(
+            servers, substitutes.may_probe_early, lambda probe: probe_in(probe, 0.0), put_first
+        )
         self._untold: list[Suspicion] = []
 
     def probe_early(self, probe: EndpointProbe) -> None:

@@ -6,6 +6,7 @@
 3. When the server passes a probe after a refusal, another sweep probes its endpoints that are down.
 4. Only a few probes of a sweep run at once, and it ends at the first result that does not fit. So a server that has
    just restarted is not sent the probes of all its services together.
+5. On a node that is behind, the probes of a stopped server go first, or each few would wait for the whole backlog.
 
 Each node sweeps by itself. ``node.probe.suspicions`` makes them begin together.
 """
@@ -47,11 +48,16 @@ class Sweeps:
         servers: WebServers,
         may_probe_early: Callable[[EndpointProbe], bool],
         probe_now: Callable[[EndpointProbe], bool],
+        put_first: Callable[[EndpointProbe], None],
     ) -> None:
-        """``probe_now`` moves the next probe of an endpoint forward, and returns whether that was needed."""
+        """``probe_now`` moves the next probe of an endpoint forward, and returns whether that was needed.
+
+        ``put_first`` lets a probe that was moved overtake those that are overdue.
+        """
         self._servers = servers
         self._may_probe_early = may_probe_early
         self._probe_now = probe_now
+        self._put_first = put_first
         self._outages: WeakKeyDictionary[WebServer, _Outage] = WeakKeyDictionary()
 
     def note_result(self, probe: EndpointProbe, result: ProbeResult) -> bool:
@@ -122,6 +128,8 @@ class Sweeps:
                 is_wanted = self._is_confirmed(outage, probe)
             if is_wanted and self._probe_now(probe):
                 outage.running.add(probe)
+                if not outage.is_over:  # rule 5
+                    self._put_first(probe)
 
 
 def _lasts_s(config: ProbeConfig) -> float:

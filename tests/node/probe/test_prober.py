@@ -682,3 +682,18 @@ def test_work_for_an_entry_does_not_grow_with_the_waiting_votes(monkeypatch):
     run_probers(world, script)
     assert len(vote_commands(world)) >= 40
     assert reading.call_count < 5 * 200
+
+
+def test_periodic_comparison_takes_a_part_at_a_time_and_reaches_all_votes(monkeypatch):
+    monkeypatch.setattr("node.probe.prober.COMPARED_PER_S_MAX", 10)
+    world = world_with_many_services(35)
+
+    async def script(prober):
+        await asyncio.sleep(20)
+        comparing = prober._voter.compare = Mock(wraps=prober._voter.compare)
+        await asyncio.sleep(20)
+        return [list(call.args[0]) for call in comparing.call_args_list]
+
+    parts = run_probers(world, script)
+    assert max(map(len, parts)) == 10
+    assert len({probe for part in parts for probe in part}) == 35

@@ -8,6 +8,7 @@ import pytest
 
 from node.health.flap_damping import Failback, FlapLimit
 from node.health.service import Endpoint, FailOpen
+from node.probe.prober import ProberLimits
 from node.probe.result import LastRequest, ProbeResult
 from node.probe.suspicions import SUSPICION_S
 from node.probe.sweeps import REFUSED_AT_ONCE
@@ -44,7 +45,7 @@ def end_connection(world, address, node="ns2", fqdn=WWW):
     prober.suspicions.probe_early(prober._probed.find(fqdn, address))
 
 
-def run(world, script):
+def run(world, script, **options):
     """Run a script once all endpoints are up, and the log of probes is empty."""
 
     async def main(_prober):
@@ -53,7 +54,7 @@ def run(world, script):
         world.probed.clear()
         return await script()
 
-    return run_probers(world, main, *NODES)
+    return run_probers(world, main, *NODES, **options)
 
 
 async def seconds_until_down(world, address, fqdn=WWW):
@@ -252,6 +253,24 @@ def test_crash_takes_a_server_out_of_all_its_services():
 
     assert run(world, script) < 1.3
     assert len(world.hints) == 1
+
+
+def test_sweep_overtakes_the_backlog_of_a_node_that_is_behind():
+    world = many_sites(79)
+    for number in range(100):
+        world.put(service(f"slow{number}", C, interval_ms=1_000))
+
+    async def script():
+        world.delay_s[C] = 0.5
+        await asyncio.sleep(10)
+        world.answers[A] = REFUSED
+        end_connection(world, A)
+        await seconds_until_down(world, A)
+        began_s = now_s()
+        await until(lambda: all(A not in stored.published for stored in world.state.services.values()), 120)
+        return now_s() - began_s
+
+    assert run(world, script, limits=ProberLimits(probes_max=10)) < 2
 
 
 def test_short_restart_concerns_only_one_service():

@@ -7,6 +7,7 @@ import structlog
 
 from node.state.state import Event
 from node.state.texts.events import event_text
+from node.util import logs
 
 logger = structlog.get_logger()
 
@@ -64,6 +65,8 @@ def _log_events(events: list[Event]) -> None:
     last = {event.subject: event for event in events if event.kind == "zone.changed"}
     for event in events:
         if event.kind == "zone.changed" and event is not last[event.subject]:
+            continue
+        if event.kind in _DEBUG_EVENTS and logs.level() != "debug":  # the texts of thousands of votes take long
             continue
         details = {key: value for key, value in event.data.items() if key != "service"}
         write = logger.info

@@ -337,6 +337,11 @@ class ClassViews:
         self._aliases = {}
         services = {}
         for fqdn, publisher in iter_publishers(state):
+            # This runs after each entry with votes, so the usual service must cost next to nothing.
+            if isinstance(publisher, ServiceState) and not (
+                publisher.hosts or publisher.service.chooses_endpoints
+            ):
+                continue
             answering = publisher
             if any(host.publisher for host in publisher.hosts.values()):
                 answering = answering_publisher(state, publisher)

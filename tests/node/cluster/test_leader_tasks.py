@@ -2,6 +2,7 @@
 
 import asyncio
 from dataclasses import replace
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -73,6 +74,18 @@ def test_votes_of_unreachable_node_are_cleared_after_lease(clock: Clock) -> None
     asyncio.run(tasks.run_once())
     asyncio.run(tasks.run_once())
     assert log.proposed == (*before, ClearVotes("ns2"))
+
+
+def test_votes_are_not_searched_while_no_node_is_lost(clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
+    log = FakeLog(replace(LEADER, peers=(PEER, replace(PEER, name="ns3"))))
+    asyncio.run(log.propose(SEED))
+    tasks = leader_tasks(log, clock)
+    asyncio.run(tasks.run_once())
+    searching = Mock(return_value=[])
+    monkeypatch.setattr("node.cluster.leader_tasks._nodes_with_votes", searching)
+    clock.now_s += 7.0
+    asyncio.run(tasks.run_once())
+    searching.assert_not_called()
 
 
 def test_halted_node_loses_its_votes_at_once_from_format_2(clock: Clock) -> None:

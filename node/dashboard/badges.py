@@ -11,8 +11,8 @@ from node.api_types.zones import DelegationState, DelegationStatus, DsState
 from node.cluster.delegation_checks import DelegationChecks
 from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.monitoring.delegations import delegation_status
-from node.monitoring.service_problems import health_of_service
 from node.state.explanation_types import Condition, ServiceHealth
+from node.state.service_health import health_of_service
 from node.state.state import ServiceState, State
 from node.state.zone_queries import is_catalog
 from node.util.object_cache import cache_on_argument

@@ -25,14 +25,13 @@ from node.dashboard.traffic import read_range, summarize
 from node.health.terms import PING_ADVICE
 from node.monitoring.cluster_status import build_status
 from node.monitoring.service_problems import (
-    health_of_service,
     list_remarkable_services,
     name_of_service,
 )
 from node.probe.history import uptime_percent
 from node.state.changes.older_events import iter_kept_events
 from node.state.explanation_types import Condition
-from node.state.service_health import describe_fallback
+from node.state.service_health import describe_fallback, health_of_service
 from node.state.state import ServiceState, State, ZoneView
 from node.stats.reader import TrafficQuestion
 from node.util.shell import format_command

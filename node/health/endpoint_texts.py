@@ -97,6 +97,8 @@ NO_NAMES: Mapping[str, str] = MappingProxyType({})
 def display_names(endpoints: Iterable[tuple[str, str]]) -> dict[str, str]:
     """Take pairs of address and name, and return by address ``web1``, or ``web1 (192.0.2.1)`` if two share the name."""
     names = {address: name for address, name in endpoints if name}
+    if not names:  # the status asks this for thousands of services, and a ``Counter`` is slow to make
+        return names
     counts = Counter(names.values())
     return {address: name if counts[name] == 1 else f"{name} ({address})" for address, name in names.items()}
 

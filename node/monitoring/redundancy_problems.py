@@ -7,6 +7,7 @@ nearly all services fail.
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import lru_cache
+from math import inf
 from typing import NamedTuple
 
 from node.api_types.node_status import NodeStatus
@@ -91,7 +92,7 @@ def find_dissent_problems(state: State, file_tokens: Sequence[Token], now_ms: in
     customer_zones = _find_customer_zones(state, file_tokens)
     groups: dict[tuple[str, FaultSeverity], list[_Dissent]] = defaultdict(list)
     for stored in until_cancelled(state.services.values()):
-        if _has_split_votes(stored):
+        if now_ms - _split_since_ms(stored) >= DISSENT_MS:
             for node, dissent in _iter_dissents(state, stored, now_ms):
                 is_of_customer = dissent.is_limited and stored.zone in customer_zones
                 groups[node, "note" if is_of_customer else "warning"].append(dissent)
@@ -111,8 +112,14 @@ def _find_customer_zones(state: State, file_tokens: Sequence[Token]) -> set[Name
 
 
 @cache_on_argument
-def _has_split_votes(stored: ServiceState) -> bool:
-    return any(len({vote.up for _, vote in health.votes}) > 1 for _, health in stored.endpoints)
+def _split_since_ms(stored: ServiceState) -> float:
+    """Return since when an endpoint has both up and down votes; infinity if none has. Each failover splits them."""
+    since_ms = inf
+    for _, health in stored.endpoints:
+        if down_times_ms := [vote.at_ms for _, vote in health.votes if not vote.up]:
+            first_up_ms = min((vote.at_ms for _, vote in health.votes if vote.up), default=inf)
+            since_ms = min(since_ms, max(min(down_times_ms), first_up_ms))
+    return since_ms
 
 
 def _iter_dissents(state: State, stored: ServiceState, now_ms: int) -> Iterator[tuple[str, _Dissent]]:

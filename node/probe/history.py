@@ -13,7 +13,7 @@ from typing import Literal
 from msgspec import Struct
 
 from node.probe.rings import CounterRing, Span, Tracks
-from node.state.service_health import assess_service
+from node.state.service_health import health_of_service
 from node.state.state import ServiceState, State
 from node.zone.name import Name
 
@@ -171,6 +171,9 @@ class History:
         return self.endpoint_uptime if address else self.service_uptime
 
     def _change(self, fqdn: Name, address: str, counter: int | None) -> None:
+        period = self._periods.get((fqdn, address))
+        if period is not None and period[0] == counter:  # most votes change no verdict
+            return
         with self._lock:
             self._settle(fqdn, address)
             if counter is None:
@@ -211,7 +214,7 @@ def _present_counters(stored: ServiceState) -> Iterator[tuple[str, int | None]]:
     for address, endpoint in stored.endpoints:
         yield address, {"up": _UP, "down": _DOWN}.get(endpoint.verdict) if is_checked else None
     verdicts = {endpoint.verdict for _, endpoint in stored.endpoints}
-    health = assess_service(stored)
+    health = health_of_service(stored)
     if stored.is_in_maintenance:
         yield "", _MAINTENANCE
     elif health.severity == "critical" or health.state == "no_address":

@@ -27,6 +27,7 @@ from node.state.explanation_types import SEVERITY_OF_CONDITION, Condition, Servi
 from node.state.host_explanation import host_status
 from node.state.publishers import addresses_of, published_addresses
 from node.state.state import ServiceState, published_hosts
+from node.util.object_cache import cache_on_argument
 from node.util.text import pluralize
 from node.zone.name import format_name
 
@@ -62,6 +63,10 @@ def assess_service(stored: ServiceState) -> ServiceHealth:
         dead=facts.dead,
         awaited=facts.awaited,
     )
+
+
+health_of_service = cache_on_argument(assess_service)
+"""For the status, the pages and the history, which all ask after each change of a service."""
 
 
 def has_only_verdicts(stored: ServiceState) -> bool:

@@ -39,6 +39,7 @@ class _ThreadState(threading.local):
     cancelled: threading.Event | None = None
     slice_began_s = 0.0
     pause_s = PAUSE_S
+    gives_way = True
     ends_s = 0.0
     """The deadline, by ``time.perf_counter`` for brief work and otherwise by ``time.thread_time``."""
     is_brief = False
@@ -71,6 +72,7 @@ def start_work(cancelled: threading.Event | None, pause_s: float = PAUSE_S) -> N
     """
     _thread.cancelled = cancelled or _NEVER
     _thread.pause_s = pause_s
+    _thread.gives_way = True
     _thread.slice_began_s = time.perf_counter()
     _thread.ends_s = inf if cancelled is None else time.thread_time() + WORK_S_MAX
 
@@ -78,6 +80,11 @@ def start_work(cancelled: threading.Event | None, pause_s: float = PAUSE_S) -> N
 def lift_time_limit() -> None:
     """Let the running work of this thread take longer than ``WORK_S_MAX``."""
     _thread.ends_s = inf
+
+
+def keep_pace() -> None:
+    """Let the running work of this thread go on beside ``urgent_work``, as it is needed just then."""
+    _thread.gives_way = False
 
 
 def run_briefly[T](work: Callable[[], T], seconds: float) -> T:
@@ -116,6 +123,9 @@ def raise_if_cancelled() -> None:
         return
     if time.thread_time() > _thread.ends_s:
         raise TimeLimitExceeded
+    if not _thread.gives_way:
+        _thread.slice_began_s = time.perf_counter()
+        return
     # Sleeping releases the GIL at once; a waiting thread would otherwise have to force a switch.
     time.sleep(_thread.pause_s)
     for _ in range(URGENT_PAUSES_MAX):

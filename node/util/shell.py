@@ -27,7 +27,9 @@ def quote_word(value: str | PurePath) -> str:
     A leading hyphen becomes ``\045``, which is the same DNS name. So pass a path as a ``Path``: it gets ``./`` instead.
     """
     hyphen = "./-" if isinstance(value, PurePath) else r"\045"
-    word = re.sub(r"^-", lambda _: hyphen, str(value))
+    word = str(value)
+    if word.startswith("-"):
+        word = hyphen + word[1:]
     return word if _PLAIN.fullmatch(word) else "'" + word.replace("'", "'\"'\"'") + "'"
 
 

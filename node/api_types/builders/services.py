@@ -28,7 +28,7 @@ from node.state.endpoints import awaited_pool_keys, effective_overrides, iter_en
 from node.state.host_explanation import describe_host, describe_report, host_status, is_outvoted
 from node.state.publishers import addresses_of
 from node.state.service_explanation import explain_reason, find_reasons
-from node.state.service_health import assess_service
+from node.state.service_health import health_of_service
 from node.state.state import ServiceState
 from node.util.fields import hide_secrets, to_data
 from node.zone.name import format_name
@@ -51,7 +51,7 @@ def service_row(stored: ServiceState) -> ServiceSummary:
         endpoints=list(_iter_endpoint_rows(stored)),
         hosts=[_host_row(name, host) for name, host in stored.hosts.items()],
         maintenance=maintenance_row(stored.maintenance),
-        health=assess_service(stored),
+        health=health_of_service(stored),
     )
 
 

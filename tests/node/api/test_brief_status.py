@@ -1,5 +1,6 @@
 """The status with many services on one dead server."""
 
+import time
 from unittest.mock import Mock
 
 import msgspec
@@ -9,7 +10,7 @@ from node.api_types.problem_summary import merge_problems
 from node.api_types.status import ClusterStatus
 from node.state import snapshot
 from node.state.model.command import PutService
-from node.util import stable_msgpack
+from node.util import cancellation, stable_msgpack
 from node.zone.name import from_text
 from tests.support.api.fake_cluster import Api, service
 
@@ -31,6 +32,18 @@ def test_brief_status_has_the_same_problems_without_the_services(api: Api) -> No
     assert brief.problems == full.problems
     assert brief.merged_problems == merge_problems(full)
     assert any("20 services point to" in problem.text for problem in merge_problems(full))
+
+
+@pytest.mark.parametrize(("query", "gives_way"), [("", True), ("?brief=true", False)])
+def test_only_the_brief_status_goes_on_while_entries_are_applied(
+    api: Api, monkeypatch: pytest.MonkeyPatch, query: str, gives_way: bool
+) -> None:
+    clock = Mock(wraps=time)
+    monkeypatch.setattr(cancellation, "time", clock)
+    monkeypatch.setattr(cancellation, "SLICE_S", 0.0)
+    with cancellation.urgent_work():
+        api.get(f"/v1/status{query}")
+    assert clock.sleep.called is gives_way
 
 
 def test_digest_encodes_only_the_services_that_have_changed(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,27 +11,25 @@ import random
 import signal
 import socket
 import statistics
-import struct
 import tempfile
-import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
 
 from node.certificates.issuing import KeyPair
-from node.zone.name import from_text
 from scripts.bench.support import failover_systems as systems
+from scripts.bench.support.failover_pollers import ADDRESSES, Poller, StatusPoller
+from scripts.bench.support.process_usage import processor_s
 from scripts.bench.support.progress import counted
+from scripts.bench.support.quiet_log import wait_until_quiet
 
-ADDRESSES = ("127.0.1.1", "127.0.1.2", "127.0.1.3")
-POLL_S = 0.005
-NAME_POLL_S = 0.000_2
-"""The pause between two rounds of queries grows by this for each name, so that they leave the nodes a processor."""
 _FIRST_VERDICTS_S = 12.0
-"""An endpoint is published before its first verdict, which takes up to this long."""
+"""An endpoint is published before its first verdict, which takes up to this long with few services."""
+_RARE_CHECKS = '[health]\ninterval = "30s"\n'
+_WEBHOOK = '[[notify]]\nname = "ops"\ntype = "webhook"\nurl = "http://127.0.0.1:{port}/"\n'
 FAILURES = {
     "crash": "nginx is killed",
     "stop": "nginx is stopped",
@@ -41,12 +39,13 @@ FAILURES = {
 
 
 class Ports(NamedTuple):
-    """The ports of each web server."""
+    """The ports of each web server, and that of the webhook."""
 
     application: int
     redirect: int
     tls: int
     plain: int
+    webhook: int
 
 
 class Row(NamedTuple):
@@ -60,9 +59,19 @@ class Row(NamedTuple):
 
 
 def _with_defaults(
-    folder: Path, port: int, scheme: str = "http", services: int = 1, health: str = ""
+    folder: Path, port: int, scheme: str = "http", services: int = 1, health: str = "", tables: str = ""
 ) -> systems.System:
-    return systems.ours(folder, list(ADDRESSES), port, health=health, scheme=scheme, services=services)
+    return systems.ours(
+        folder, list(ADDRESSES), port, tables=tables, health=health, scheme=scheme, services=services
+    )
+
+
+def _of_hoster(services: int) -> Row:
+    def create(folder: Path, ports: Ports) -> systems.System:
+        webhook = _WEBHOOK.format(port=ports.webhook)
+        return _with_defaults(folder, ports.plain, services=services, health=_RARE_CHECKS, tables=webhook)
+
+    return Row(f"our defaults, interval of 30 s, webhook, last of {services:,} services", create, is_slow=True)
 
 
 ROWS = {
@@ -80,7 +89,7 @@ ROWS = {
     ),
     "30s": Row(
         "our defaults, interval of 30 s",
-        lambda folder, ports: _with_defaults(folder, ports.plain, health='[health]\ninterval = "30s"\n'),
+        lambda folder, ports: _with_defaults(folder, ports.plain, health=_RARE_CHECKS),
         is_slow=True,
     ),
     "500": Row(
@@ -88,6 +97,8 @@ ROWS = {
         lambda folder, ports: _with_defaults(folder, ports.plain, services=500),
         is_slow=True,
     ),
+    "1000": _of_hoster(1_000),
+    "5000": _of_hoster(5_000),
 }
 
 
@@ -112,7 +123,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         nargs="+",
         choices=ROWS,
         default=usual_rows(),
-        help="default: all installed ones but 30s and 500",
+        help="default: all installed ones but 30s, 500, 1000 and 5000",
     )
 
 
@@ -143,66 +154,6 @@ class WebServer:
         process.send_signal({"stop": signal.SIGQUIT, "hang": signal.SIGSTOP}.get(failure, signal.SIGKILL))
 
 
-class Poller:
-    """Queries one server continuously, and notes when each address has left its answers for all names."""
-
-    def __init__(self, server: tuple[str, int], names: Sequence[str] = (systems.NAME,)) -> None:
-        self._server = server
-        self._questions = [
-            struct.pack(">5H", 0, 1, 0, 0, 0) + from_text(name) + struct.pack(">2H", 1, 1) for name in names
-        ]
-        """Without their IDs."""
-        self._ended = threading.Event()
-        self._gone_s: dict[bytes, float] = {}
-        self._in_any: set[bytes] = set()
-        self.present: set[bytes] = set()
-        """The addresses that all names have."""
-        self._thread = threading.Thread(target=self._run, daemon=True)
-        self._thread.start()
-
-    def stop(self) -> None:
-        """Stop querying."""
-        self._ended.set()
-        self._thread.join(10)
-
-    def gone_since_s(self, address: bytes, after_s: float) -> float | None:
-        """Return when the address was first missing after a time, on ``time.monotonic``; None while it is there."""
-        gone_s = self._gone_s.get(address)
-        return gone_s if gone_s is not None and gone_s > after_s else None
-
-    def _run(self) -> None:
-        packed = [socket.inet_aton(address) for address in ADDRESSES]
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-            sock.connect(self._server)
-            sock.settimeout(0.2)
-            number = 0
-            while not self._ended.wait(max(POLL_S, NAME_POLL_S * len(self._questions))):
-                with contextlib.suppress(OSError):
-                    answers = []
-                    for question in self._questions:
-                        number = (number + 1) % 65_536
-                        answers.append(_ask(sock, struct.pack(">H", number) + question))
-                    if not any(answer[3] & 15 for answer in answers):
-                        self._note([{address for address in packed if address in answer} for answer in answers])
-
-    def _note(self, by_name: list[set[bytes]]) -> None:
-        in_any = set.union(*by_name)
-        for address in self._in_any - in_any:
-            self._gone_s[address] = time.monotonic()
-        for address in in_any:
-            self._gone_s.pop(address, None)
-        self._in_any = in_any
-        self.present = set.intersection(*by_name)
-
-
-def _ask(sock: socket.socket, query: bytes) -> bytes:
-    """Send a query and return its response, skipping those to earlier ones. Raises ``OSError`` after a timeout."""
-    sock.send(query)
-    while (answer := sock.recv(4096))[:2] != query[:2]:
-        pass
-    return answer
-
-
 def run(arguments: argparse.Namespace) -> int:
     """Measure and print."""
     chance = random.Random(arguments.seed)
@@ -215,26 +166,73 @@ def run(arguments: argparse.Namespace) -> int:
         for server in servers:
             stack.callback(server.stop)
             server.start()
+        webhook = systems.Endpoint("127.0.0.1", ports.webhook)
+        stack.callback(webhook.stop)
+        webhook.start()
+        large: dict[str, systems.System] = {}
         for row in arguments.rows:
             system = ROWS[row].create(home / row, ports)
             stack.callback(system.stop)
             system.start()
             pollers[ROWS[row].title] = [Poller(server, system.names) for server in system.servers]
+            if len(system.names) > 1:
+                large[ROWS[row].title] = system
         for poller in chain.from_iterable(pollers.values()):
             stack.callback(poller.stop)
         wait_all_present(pollers, 120)
         time.sleep(_FIRST_VERDICTS_S)
+        for system in large.values():
+            wait_until_quiet(system.api)
 
         for failure in counted(arguments.failures, "failure"):
             took: dict[str, list[list[float]]] = {title: [] for title in pollers}
-            for number in counted(range(arguments.rounds), "round"):
-                time.sleep(chance.uniform(2.0, 4.0))
-                server = servers[number % len(servers)]
-                measure_round(server, partial(server.fail, failure), pollers, took)
+            with _measure_load(large) as loads:
+                for number in counted(range(arguments.rounds), "round"):
+                    time.sleep(chance.uniform(2.0, 4.0))
+                    server = servers[number % len(servers)]
+                    measure_round(server, partial(server.fail, failure), pollers, took)
+                    for system in large.values():
+                        wait_until_quiet(system.api)
             print(f"\n{FAILURES[failure]}\n")
             show(took)
+            _show_loads(loads, arguments.rounds)
     print(f"\nload of the machine: {os.getloadavg()[0]:.1f} on {os.cpu_count()} processors")
     return 0
+
+
+class Load(NamedTuple):
+    """What the rounds of one failure have cost a cluster, including the recoveries."""
+
+    status_times_s: list[float]
+    processor_s: float
+
+
+@contextlib.contextmanager
+def _measure_load(clusters: dict[str, systems.System]) -> Iterator[dict[str, Load]]:
+    """Yield a dictionary that has the load of each cluster after the block."""
+
+    def used_s(title: str) -> float:
+        return sum(processor_s(process.pid) for process in clusters[title].processes)
+
+    loads: dict[str, Load] = {}
+    before_s = {title: used_s(title) for title in clusters}
+    pollers = {title: StatusPoller(cluster.api) for title, cluster in clusters.items()}
+    try:
+        yield loads
+    finally:
+        for poller in pollers.values():
+            poller.stop()
+    for title, poller in pollers.items():
+        loads[title] = Load(poller.times_s, used_s(title) - before_s[title])
+
+
+def _show_loads(loads: dict[str, Load], rounds: int) -> None:
+    for title, (times_s, used_s) in loads.items():
+        print(
+            f"\n{title}: the slowest of {len(times_s)} requests for the status took {max(times_s):.2f} s, "
+            f"the median {statistics.median(times_s):.2f} s; "
+            f"the nodes took {used_s / rounds:.1f} s of processor time a round, with the recovery"
+        )
 
 
 def measure_round(

@@ -28,8 +28,9 @@ import dns.update
 import requests
 
 from node.util.passwords import hash_password
-from scripts.bench.failover import ADDRESSES, Poller, measure_round, wait_all_present
+from scripts.bench.failover import measure_round, wait_all_present
 from scripts.bench.support import failover_systems as systems
+from scripts.bench.support.failover_pollers import ADDRESSES, Poller
 from scripts.bench.support.http_client import HttpConnection, RequestFailed
 from scripts.bench.support.progress import counted
 

@@ -24,11 +24,14 @@ from node.stats.samples import DAY_S, Sample
 from node.stats.store import Store
 from scripts.bench.support.process_usage import memory_mb, processor_s
 from scripts.bench.support.progress import counted
+from scripts.bench.support.quiet_log import wait_until_quiet
 from tests.support.process import Process
 
 ZONE = "big.example"
 RECORDS_PATH = f"/zones/{ZONE}"
 LIMIT_MS = 100
+START_TIMEOUT_S = 600
+"""A busy machine needs minutes to read and create thousands of services."""
 WHOLE_READS = ("/file", "/export", "/check", "/verify")
 """Downloads and checks read everything, so they are no pages in this sense."""
 SEARCHES = ("app4711", "app", "10.0.18.103", "10.0.0.0/16", "dkim1 s47")
@@ -68,11 +71,12 @@ def run(arguments: argparse.Namespace) -> int:
     with tempfile.TemporaryDirectory(prefix="bench-pages-") as home:
         config = write_files(Path(home), arguments)
         write_traffic(Path(home, "data", "stats"), arguments.zones)
-        with (
-            Process(Path(home), config) as server,
-            httpx.Client(base_url=f"http://127.0.0.1:{server.api}", timeout=120) as client,
-        ):
+        server = Process(Path(home), config)
+        server.start_timeout_s = START_TIMEOUT_S
+        api = f"http://127.0.0.1:{server.api}"
+        with server, httpx.Client(base_url=api, timeout=120) as client:
             assert server.process is not None
+            wait_until_quiet(api)
             file = Path(home, "zone").read_bytes()  # too large for the configuration
             client.put(f"/v1/zones/{ZONE}/file", content=file).raise_for_status()
             client.put("/v1/classes/office", json={"networks": ["10.0.0.0/8"]}).raise_for_status()

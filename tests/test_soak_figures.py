@@ -2,12 +2,22 @@
 
 import os
 import time
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from tests.live.soak.figures import SAMPLES_MIN, WARM_UP_WRITES, Sample, compare_samples, read_usage
+from tests.live.soak.figures import (
+    FILL_SAMPLE_WRITES,
+    FILL_WRITES,
+    SAMPLES_MIN,
+    WARM_UP_WRITES,
+    MemorySample,
+    Sample,
+    compare_samples,
+    read_usage,
+)
 from tests.support.gvisor import skip_under_gvisor
 
 STEADY = Sample(
@@ -15,7 +25,7 @@ STEADY = Sample(
 )
 
 
-def complaints(samples: list[Sample]) -> list[str]:
+def complaints(samples: Sequence[MemorySample]) -> list[str]:
     return [line.partition(":")[0] for is_flat, line in compare_samples(samples) if not is_flat]
 
 
@@ -39,6 +49,12 @@ def test_steady_change_fails_only_for_the_worse(figure: str, step: float) -> Non
 def test_growth_during_the_warm_up_passes() -> None:
     warm_up = [replace(STEADY, writes=400 * number, main_mb=50 + number) for number in range(30)]
     assert complaints(warm_up + [STEADY] * 30) == []
+
+
+def test_memory_at_full_speed_must_level_off() -> None:
+    steps = range(0, FILL_WRITES + 1, FILL_SAMPLE_WRITES)
+    assert complaints([MemorySample(writes, 80 + min(writes, 10_000) / 1_000, 20) for writes in steps]) == []
+    assert complaints([MemorySample(writes, 80 + writes / 1_000, 20) for writes in steps]) == ["main_mb"]
 
 
 def test_a_few_bad_samples_pass() -> None:

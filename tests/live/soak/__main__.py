@@ -28,7 +28,8 @@ from tests.live.history import History
 from tests.live.loaded_cluster import WRITERS, LoadedCluster, loaded_cluster
 from tests.live.queries import Queries
 from tests.live.soak.faults import FAULTS, PATIENCE_S, RESTARTING_FAULTS, WATCHED, kill_machine, others
-from tests.live.soak.figures import Sample, compare_samples, folder_mb, read_machine
+from tests.live.soak.figures import MemorySample, Sample, compare_samples, folder_mb, read_machine
+from tests.live.soak.filling import fill
 from tests.support.netns import Lab, namespace_problem
 from tests.support.nodes import DNS_PORT, encryption_table
 from tests.support.wait import wait_until
@@ -82,21 +83,27 @@ class Soak:
         self._chance = random.Random(seed)
         self._endpoints = [Endpoint(address, 8080) for address in ENDPOINTS]
         self._next_down = itertools.cycle(self._endpoints)
+        self._filled = 0
+        self.fill_samples: list[MemorySample] = []
         self.samples: list[Sample] = []
         self.passed = 0
         self.failures: list[str] = []
 
     def run(self, minutes: float, names: list[str]) -> None:
-        """Cause these faults until the time is over. A failed check ends the run only if the next ones fail, too."""
-        end_s = time.monotonic() + 60 * minutes
+        """Fill the histories, then cause these faults until the time is over.
+
+        A failed check ends the run only if the next ones fail, too.
+        """
         for endpoint in self._endpoints:
             endpoint.start()
         wait_for(
             lambda: self._nodes.api("PUT", 1, f"/v1/zones/{ZONE}/dnssec", json={}).ok, "the zone is signed"
         )
+        self._fill()
+        end_s = time.monotonic() + 60 * minutes
         failures_in_a_row = 0
         for number, name in enumerate(self._shuffle_forever(names), 1):
-            if time.monotonic() > end_s or failures_in_a_row == FAILURES_IN_A_ROW_MAX:
+            if time.monotonic() >= end_s or failures_in_a_row == FAILURES_IN_A_ROW_MAX:
                 return
             try:
                 self._run_round(number, name)
@@ -107,6 +114,20 @@ class Soak:
             else:
                 self.passed += 1
                 failures_in_a_row = 0
+
+    def _fill(self) -> None:
+        for writes in fill(self._nodes):
+            self._filled = writes
+            sample = MemorySample(writes, *self._read_memory_mb())
+            self.fill_samples.append(sample)
+            report(f"{writes} writes: main process {sample.main_mb:.1f} MB, others {sample.workers_mb:.1f} MB")
+        wait_for(self._delete_old_names, "the names of failed deletions are gone")
+
+    def _read_memory_mb(self) -> tuple[float, float]:
+        """Return the memory of the watched node's main process, and that of its others."""
+        usages = read_machine(self._nodes.lab.namespace(WATCHED))
+        main = usages.pop(self._nodes.pid(WATCHED))
+        return main.memory_mb, sum(usage.memory_mb for usage in usages.values())
 
     def _shuffle_forever(self, names: list[str]) -> Iterator[str]:
         while True:
@@ -203,11 +224,9 @@ class Soak:
             if pid in before[node]
         )
         watched = after[WATCHED].values()
-        main_mb = after[WATCHED][nodes.pid(WATCHED)].memory_mb
         sample = Sample(
-            writes=count_writes(),
-            main_mb=main_mb,
-            workers_mb=sum(usage.memory_mb for usage in watched) - main_mb,
+            self._filled + count_writes(),
+            *self._read_memory_mb(),
             files=sum(usage.files for usage in watched),
             threads=sum(usage.threads for usage in watched),
             cpu_ms_per_write=1000 * cpu_s / max(writes, 1),
@@ -227,10 +246,14 @@ class Soak:
                 f"  ns{node}: data {folder_mb(self._cluster.data(node)):.1f} MB; MB/files/threads {processes}"
             )
 
-    def report_verdict(self) -> bool:
+    def report_verdict(self, *, wants_faults: bool) -> bool:
         """Print the verdict; return whether the run has passed."""
-        report(f"{self._writes.acknowledged_by.total()} confirmed writes, {self.passed} faults passed")
-        results = [*((False, f"{failure} failed") for failure in self.failures), *compare_samples(self.samples)]
+        writes = self._filled + self._writes.acknowledged_by.total()
+        report(f"{writes} confirmed writes, {self.passed} faults passed")
+        results = [(is_flat, f"at full speed, {line}") for is_flat, line in compare_samples(self.fill_samples)]
+        results += ((False, f"{failure} failed") for failure in self.failures)
+        if wants_faults:
+            results += compare_samples(self.samples)
         for _, line in results:
             report(line)
         has_passed = all(is_good for is_good, _ in results)
@@ -254,7 +277,7 @@ def _signed_addresses(node: int) -> set[str]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.live.soak", description=__doc__)
-    parser.add_argument("--minutes", type=float, required=True)
+    parser.add_argument("--minutes", type=float, required=True, help="of faults; with 0, only memory is tested")
     parser.add_argument("--seed", type=int, default=random.randrange(10_000))
     parser.add_argument("--fault", action="append", choices=FAULTS, help="only this fault; may be repeated")
     options = parser.parse_args()
@@ -276,7 +299,7 @@ def main() -> int:
         try:
             with contextlib.suppress(KeyboardInterrupt):
                 soak.run(options.minutes, options.fault or list(FAULTS))
-            return 0 if soak.report_verdict() else 1
+            return 0 if soak.report_verdict(wants_faults=options.minutes > 0) else 1
         finally:
             for node in cluster.nodes.numbers:
                 kill_machine(cluster, node)

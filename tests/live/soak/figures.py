@@ -6,24 +6,32 @@ import re
 import statistics
 import subprocess
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from pathlib import Path
 
 WARM_UP_WRITES = 12_000
 """Events, the audit log and the results of requests grow until they have about 10,000 rows each."""
+FILL_WRITES = 40_000
+FILL_SAMPLE_WRITES = 2_000
 SAMPLES_MIN = 9
 GROWTH_MAX = {"main_mb": 0.1, "workers_mb": 0.1, "files": 0.25, "threads": 0.25, "cpu_ms_per_write": 0.5}
 RATE_LOSS_MAX = 0.1
 
 
 @dataclass(frozen=True)
-class Sample:
-    """A time without a fault. Memory, files and threads are those of the node that is never restarted."""
+class MemorySample:
+    """The memory of the node that is never restarted."""
 
     writes: int
     """Confirmed since the start."""
     main_mb: float
     workers_mb: float
+
+
+@dataclass(frozen=True)
+class Sample(MemorySample):
+    """A time without a fault. Files and threads, too, are those of the node that is never restarted."""
+
     files: int
     threads: int
     cpu_ms_per_write: float
@@ -32,8 +40,8 @@ class Sample:
     """Confirmed writes divided by offered ones."""
 
 
-def compare_samples(samples: Sequence[Sample]) -> list[tuple[bool, str]]:
-    """Return for each figure whether it is flat, and a line that says so.
+def compare_samples(samples: Sequence[MemorySample]) -> list[tuple[bool, str]]:
+    """Return for each figure of the samples whether it is flat, and a line that says so.
 
     Medians of the first and last third after the warm-up are compared, so that a snapshot or a busy minute
     does not count.
@@ -43,7 +51,7 @@ def compare_samples(samples: Sequence[Sample]) -> list[tuple[bool, str]]:
         return [(False, f"too short: {len(warm)} of {SAMPLES_MIN} samples after {WARM_UP_WRITES} writes")]
     third = len(warm) // 3
     results = []
-    for figure in (*GROWTH_MAX, "achieved_share"):
+    for figure in (field.name for field in fields(warm[0]) if field.name != "writes"):
         values = [getattr(sample, figure) for sample in warm]
         early = statistics.median(values[:third])
         late = statistics.median(values[-third:])

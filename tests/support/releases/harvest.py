@@ -27,6 +27,10 @@ _ENTRIES_OF_TEST_MAX = 120
 _RECORD_BYTES_MAX = 100_000
 
 
+class _Stopped(pytest.skip.Exception, SystemExit):
+    """Skips the rest of a test. An event loop would only log any other exception, and the test would wait for ever."""
+
+
 class _Harvester:
     """A plugin of pytest."""
 
@@ -41,7 +45,7 @@ class _Harvester:
     def apply_once(self, state: State, index: int, entry: Entry, *rest: Any) -> Applied:
         self._count += 1
         if self._count > _ENTRIES_OF_TEST_MAX:
-            pytest.skip("enough entries")
+            raise _Stopped("enough entries")
         applied = self._apply_once(state, index, entry, *rest)
         # If a test has built the State by hand, the one before is the nearest that entries lead to.
         _, parent = self._states.get(id(state), (state, self._last if state.index else ROOT_NODE))
@@ -54,7 +58,7 @@ class _Harvester:
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_call(self) -> Iterator[None]:
         def stop(*_: object) -> NoReturn:
-            pytest.skip("too slow")
+            raise _Stopped("too slow")
 
         self._count = 0
         signal.signal(signal.SIGVTALRM, stop)

@@ -303,7 +303,8 @@ def test_stop_and_leave_close_files(tmp_path: Path) -> None:
         await main.workers.start((address,))
         await main.workers.stop()
         del main
-        assert open_files() <= before
+        # The counters are unmapped with the last reference to them, which a thread may hold for another moment.
+        await until(lambda: asyncio.sleep(0, open_files() <= before))
 
     asyncio.run(scenario())
 

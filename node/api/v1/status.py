@@ -17,6 +17,7 @@ from node.monitoring.cluster_status import build_status, local_row, monitor_row,
 from node.monitoring.metrics import CONTENT_TYPE, expose
 from node.monitoring.service_problems import list_remarkable_services
 from node.monitoring.signing_problems import expired_signatures_reason
+from node.state.state import ZoneView
 from node.util.cancellation import keep_pace
 from node.util.text import DIVERGED_TEXT, describe_halt, format_seconds
 
@@ -194,9 +195,11 @@ async def compute_with_status(
     answers = await context.peers.ask(replicas=replicas)
 
     def work() -> Response:
-        if is_brief:  # during the thousands of votes on a dead server, it would take 25 times as long
-            keep_pace()
         fixed = context.for_thread()
+        # During the thousands of votes on a dead server, it would take 25 times as long. But many customers who ask
+        # at that moment must not delay those votes.
+        if is_brief and not isinstance(fixed.state(), ZoneView):
+            keep_pace()
         return show(fixed, build_status(fixed, answers, is_brief=is_brief))
 
     return Compute(work)

@@ -12,6 +12,7 @@ from node.state import snapshot
 from node.state.model.command import PutService
 from node.util import cancellation, stable_msgpack
 from node.zone.name import from_text
+from tests.support.api.authentication import bearer, with_token
 from tests.support.api.fake_cluster import Api, service
 
 NAMES = [from_text(f"s{number}.example.org") for number in range(20)]
@@ -53,3 +54,14 @@ def test_digest_encodes_only_the_services_that_have_changed(api: Api, monkeypatc
     monkeypatch.setattr(stable_msgpack, "encode", encoding)
     assert snapshot.digest(api.cluster.state) != before
     assert sum(call.args[0][0] == "services" for call in encoding.call_args_list) == 1
+
+
+def test_status_of_a_customer_gives_way_to_entries(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    customer = with_token(api.cluster, "write zone=example.org")
+    clock = Mock(wraps=time)
+    monkeypatch.setattr(cancellation, "time", clock)
+    monkeypatch.setattr(cancellation, "SLICE_S", 0.0)
+    with cancellation.urgent_work():
+        response = customer.get("/v1/status?brief=true", headers=bearer())
+    assert response.status_code == 200
+    assert clock.sleep.called

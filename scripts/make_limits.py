@@ -95,8 +95,8 @@ LIMITS = {
         "api.http.field_limits:HEAD_CHARACTERS_MAX": "Length of a path, a query parameter or a header",
         "api.http.routes:LIMIT_MAX": "Items on one page of a list in the API",
         "api.v1.models:OPERATIONS_MAX": "Operations in one request to `/v1/batch`",
-        "api.v1.overrides:DURATION_S_MAX": "Duration of a drain, forced verdict or maintenance (`--for`)",
-        "api.v1.overrides:YEARS_AHEAD_MAX": "Years until a planned maintenance begins",
+        "api.v1.timed_bodies:DURATION_S_MAX": "Duration of a drain, forced verdict or maintenance (`--for`)",
+        "api.v1.timed_bodies:YEARS_AHEAD_MAX": "Years until a planned maintenance begins",
         "api.http.routes:KEY_CHARACTERS_MAX": "Length of an `Idempotency-Key`",
         "api.http.http_types:REASON_CHARACTERS_MAX": (
             "Length of the reason for a change (`--reason`); a longer one is cut, with `...` and a warning"

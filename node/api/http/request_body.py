@@ -33,6 +33,11 @@ def read_model[Model](model: type[Model], request: Request) -> Model:
     return read_data(model, _read_json(request.body))
 
 
+def read_optional_model[Model: Body](model: type[Model], request: Request) -> Model:
+    """Like ``read_model``, but a request without a body has the defaults."""
+    return read_model(model, request) if request.body else model()
+
+
 def read_object(request: Request) -> dict[str, Any]:
     """Return the body as a JSON object. Raises ``Problem``.
 

@@ -1,4 +1,4 @@
-"""/v1/push."""
+"""/v1/push, and the refresh of a service's push targets."""
 
 from collections.abc import Iterator, Sequence
 from typing import Literal
@@ -9,11 +9,13 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import read_named
-from node.api.http.routes import Route
+from node.api.http.routes import SHORT_BYTES_MAX, Route
 from node.api.table_sealing import seal_push_target
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.sealed_tables import require_not_in_file
+from node.api.v1.services import find_service
 from node.api_types.builders.push import iter_target_statuses
+from node.api_types.overrides import RefreshedTargets
 from node.api_types.push import OtherAddresses, PushChange, PushDiff, Records, TargetStatus
 from node.push.delivery import PushReplacement
 from node.push.errors import PushError
@@ -21,6 +23,7 @@ from node.state.apply.push_targets import TARGET
 from node.state.apply.sealed_tables import PUSH_TOKEN
 from node.state.model.command import BatchCommand
 from node.state.model.command_types import ControlPush, Target
+from node.state.publishers import find_service_targets
 from node.state.state import State
 from node.zone.name import Name, format_name
 from node.zone.rdata_text import rdata_texts
@@ -134,3 +137,23 @@ def control_push(
     """Propose an action on the push target that the path names. Raises ``Problem``."""
     name = find_target(context, request).name
     return TARGETS.propose(context, request, name, ControlPush(name, action))
+
+
+@Route(
+    "POST",
+    "/v1/services/{fqdn}/refresh",
+    "endpoints:operate",
+    returns=RefreshedTargets,
+    body_bytes_max=SHORT_BYTES_MAX,
+    makes_entry=False,
+)
+def post_refresh(context: ApiContext, request: Request) -> Response:
+    """Compare the push targets of a service with their desired records now."""
+    state = context.state()
+    stored = find_service(state, request.values["fqdn"])
+    names = [
+        name
+        for name in find_service_targets(state, stored)
+        if context.main_loop.call(context.pusher.refresh, name)
+    ]
+    return json_response(RefreshedTargets(service=format_name(stored.service.fqdn), targets=names), state.index)

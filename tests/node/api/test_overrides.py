@@ -8,8 +8,8 @@ from unittest.mock import ANY
 import pytest
 from msgspec import structs
 
-from node.api.v1.overrides import find_unready
 from node.api.v1.selectors import matches_endpoint
+from node.api.waiting.returning_endpoints import find_unready
 from node.health.fail_open import FailOpen
 from node.health.service import Endpoint
 from node.monitoring.context import Token

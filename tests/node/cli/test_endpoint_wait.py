@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.api.v1.overrides import find_unready
 from node.api.waiting import all_servers
+from node.api.waiting.returning_endpoints import find_unready
 from node.cli import endpoint_wait
 from node.cluster.peers import PeerAnswer, Peers
 from node.state.apply.push_targets import TARGET

@@ -7,15 +7,16 @@ from typing import NamedTuple
 from node.api.auth.authorization import needed_scopes
 from node.api.http.http_types import Identity, Proposal, Request
 from node.api.http.problem_details import Problem
-from node.api.v1.earlier_overrides import describe_skipped, explain_cut, find_cut_overrides, format_end
-from node.api.v1.overrides import find_endpoints, without_covered
+from node.api.v1.overrides import find_endpoints
 from node.api.v1.responses import write_response
 from node.api.v1.selected_writes import all_skipped_problem
 from node.dashboard.results import redirect_with_message
 from node.health.selection import WITHDRAWN
 from node.health.service import Override
 from node.health.terms import OverrideKind
+from node.state.changes.earlier_overrides import describe_skipped, explain_cut, find_cut_overrides, format_end
 from node.state.changes.service_kinds import OVERRIDE
+from node.state.endpoint_patterns import without_covered
 from node.state.endpoints import effective_overrides, endpoint_names
 from node.state.event_values import format_some
 from node.state.model.command_types import ClearOverrides, EndpointKey, SetOverrides

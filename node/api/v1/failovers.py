@@ -9,21 +9,19 @@ from node.api.http.http_types import Proposal, Reply, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import read_model
 from node.api.http.routes import ALLOW_EMPTY, Route
-from node.api.v1.earlier_overrides import (
-    describe_override,
-    label_endpoint,
-)
 from node.api.v1.overrides import FORCES, propose_overrides, select_forced
-from node.api.v1.selectors import (
-    Selector,
-    matching_keys,
-)
+from node.api.v1.selectors import Selector
 from node.api.v1.services import find_service
 from node.api.v1.timed_bodies import TimedBody
 from node.api_types.overrides import (
     OverridesChanged,
 )
 from node.health.endpoint_texts import endpoint_labels
+from node.state.changes.earlier_overrides import (
+    describe_override,
+    label_endpoint,
+)
+from node.state.endpoint_patterns import matching_keys
 from node.state.endpoints import (
     effective_overrides,
     endpoint_names,

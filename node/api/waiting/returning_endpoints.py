@@ -2,10 +2,10 @@
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from node.api.v1.earlier_overrides import (
+from node.health.endpoint_texts import OVERRIDE_TEXTS
+from node.state.changes.earlier_overrides import (
     label_endpoint,
 )
-from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.state.endpoints import (
     effective_overrides,
     unhealthy_keys,

@@ -8,12 +8,12 @@ from unittest.mock import ANY
 import pytest
 from msgspec import structs
 
-from node.api.v1.selectors import matches_endpoint
 from node.api.waiting.returning_endpoints import find_unready
 from node.health.fail_open import FailOpen
 from node.health.service import Endpoint
 from node.monitoring.context import Token
 from node.state.apply.push_targets import TARGET
+from node.state.endpoint_patterns import matches_endpoint
 from node.state.model.command import ChangeZone, DeleteEndpoint, PutService, PutZone
 from node.state.model.command_types import (
     ApplySchedule,

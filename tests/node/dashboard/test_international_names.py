@@ -5,9 +5,9 @@ from msgspec.structs import replace
 
 from node.api.record_index import RecordIndexes
 from node.api.v1 import search
-from node.api.v1.selectors import matches_endpoint
 from node.config.schema import ServicePattern
 from node.health.service import Endpoint, parse_endpoint
+from node.state.endpoint_patterns import matches_endpoint
 from node.state.model.command import ChangeZone, PutService, PutZone
 from node.state.model.command_types import PutRRset
 from node.state.model.settings_types import OidcRole

@@ -8,9 +8,10 @@ from functools import cache
 from ipaddress import ip_address
 
 from node.cluster.delegation_checks import why_internal
-from node.health.hosts import LEVELS_MAX, HostState
+from node.health.hosts import HostState
 from node.state.publishers import find_publisher
 from node.state.state import State
+from node.state.tree import iter_tree
 from node.state.wildcard_fallthrough import publishers_in
 from node.zone.dnssec.signatures import Finding
 from node.zone.name import Name
@@ -26,15 +27,16 @@ def iter_private_lookups(state: State, apex: Name, pause: Callable[[], None]) ->
         return
 
     @cache  # hundreds of host names may lead to one service
-    def find_looked_up(fqdn: Name | None, levels: int) -> frozenset[str]:
-        """Return the addresses that a service or ALIAS has from lookups, also through further ones."""
-        publisher = find_publisher(state, fqdn) if fqdn and levels else None
-        hosts = () if publisher is None else publisher.hosts.values()
-        return frozenset(address for host in hosts for address in list_looked_up(host, levels - 1))
+    def find_looked_up(fqdn: Name | None) -> frozenset[str]:
+        """Return the addresses that the tree of a service or ALIAS has from lookups."""
+        top = find_publisher(state, fqdn) if fqdn else None
+        tree = () if top is None else iter_tree(state, top)
+        hosts = (host for publisher in tree for host in publisher.hosts.values() if host.lookup)
+        return frozenset(address for host in hosts for address in host.addresses)
 
-    def list_looked_up(host: HostState, levels: int) -> list[str]:
+    def list_looked_up(host: HostState) -> list[str]:
         pause()
-        inherited = find_looked_up(host.publisher, levels)
+        inherited = find_looked_up(host.publisher)
         return [address for address in host.addresses if host.lookup or address in inherited]
 
     for publisher in publishers_in(state, apex):
@@ -42,9 +44,7 @@ def iter_private_lookups(state: State, apex: Name, pause: Callable[[], None]) ->
             continue
         fqdn = publisher.definition.fqdn
         for name, host in publisher.hosts.items():
-            private = [
-                address for address in list_looked_up(host, LEVELS_MAX) if not ip_address(address).is_global
-            ]
+            private = [address for address in list_looked_up(host) if not ip_address(address).is_global]
             if private:
                 text = (
                     f"{name} has the private address {private[0]} at the resolvers of the nodes, "

@@ -12,14 +12,9 @@ from node.health.terms import family_of, is_ipv6
 from node.state.endpoints import counted_states
 from node.state.event_values import format_some
 from node.state.host_targets import find_target
-from node.state.publishers import (
-    addresses_of,
-    answering_publisher,
-    get_publisher,
-    has_publisher,
-    published_addresses,
-)
+from node.state.publishers import addresses_of, get_publisher, published_addresses
 from node.state.state import Publisher, ServiceState, State
+from node.state.tree import chooses_endpoints, iter_tree
 from node.zone.budget import Budget, OverBudget, charge, charge_for_loop
 from node.zone.dnssec.signatures import Finding
 from node.zone.mail_records import SPF_LOOKUPS_MAX, SpfMechanism, read_spf_mechanisms
@@ -118,30 +113,20 @@ def _read_host(state: State, name: Name) -> _Host:
         return _Host(name, target.addresses)
     publisher = get_publisher(state, target.publisher)
     published = published_addresses(publisher)
-    answering = answering_publisher(state, publisher)
-    varies = isinstance(answering, ServiceState) and answering.service.chooses_endpoints
+    varies = chooses_endpoints(state.whole, publisher)
     left_out = _find_working(state, publisher).difference(() if varies else published)
     return _Host(name, published, varies, tuple(sorted(left_out)))
 
 
-def _find_working(state: State, first: Publisher) -> set[str]:
-    """Return the addresses that are not down, in a service and in the services behind its host names."""
+def _find_working(state: State, top: Publisher) -> set[str]:
+    """Return the addresses of a tree that are not down. A fallback, such as a sorry page, is none of its servers."""
     working: set[str] = set()
-    seen = {first.definition.fqdn}
-    waiting = [first]
-    while waiting:
-        publisher = waiting.pop()
+    for publisher in iter_tree(state, top, with_fallbacks=False):
+        charge(2 * len(publisher.hosts))
         rows = counted_states(publisher) if isinstance(publisher, ServiceState) else {}
         for key, row in charge_for_loop(rows.items(), 2):
             if row.verdict != "down":
                 working.update(charge_for_loop(addresses_of(publisher, key)))
-        # A fallback, such as the server of a sorry page, is not one of the service's servers.
-        fallbacks = publisher.service.fallback_keys if isinstance(publisher, ServiceState) else ()
-        for key, host in charge_for_loop(publisher.hosts.items(), 2):
-            inner = host.publisher
-            if inner is not None and inner not in seen and key not in fallbacks and has_publisher(state, inner):
-                seen.add(inner)
-                waiting.append(get_publisher(state, inner))
     return working
 
 

@@ -150,19 +150,6 @@ def mirrored_names(state: State, publisher: Publisher) -> list[Name]:
     return [inner.definition.fqdn for inner in _iter_mirrored(state, publisher)]
 
 
-def find_source_services(state: State, publisher: Publisher) -> list[ServiceState]:
-    """Return the services whose endpoints a publisher may publish: itself, and those that its host names lead to."""
-    reached = {publisher.definition.fqdn: publisher}
-    unvisited = [publisher]
-    while unvisited:
-        for host in unvisited.pop().hosts.values():
-            inner = find_publisher(state, host.publisher) if host.publisher else None
-            if inner is not None and inner.definition.fqdn not in reached:
-                reached[inner.definition.fqdn] = inner
-                unvisited.append(inner)
-    return [source for source in reached.values() if isinstance(source, ServiceState)]
-
-
 def find_followers(state: State, fqdn: Name) -> set[Name]:
     """Return the other services and ALIAS records whose host names lead to a name, at any depth."""
     reached = {fqdn}

@@ -34,6 +34,8 @@ SEVERITY_OF_CONDITION: Mapping[Condition, HealthSeverity] = {
     "up": "ok",
 }
 """The worst comes first."""
+Impact = Literal["down", "fallback", "degraded", "served", "unknown"]
+"""What the visitors of a name get; see ``node.state.name_health``."""
 
 
 class ServiceHealth(msgspec.Struct, frozen=True):

@@ -111,7 +111,7 @@ class _Facts:
         self.overrides = effective_overrides(stored)
         self.withdrawn = {key for key, override in self.overrides.items() if override.kind in WITHDRAWN}
         self.judged = {key: row for key, row in self.rows.items() if key not in self.overrides}
-        self.answer = _find_answer(stored)
+        self.answer = find_answer(stored)
 
         # The addresses of a pool that is down and waits have no verdict, so that of their host name counts.
         all_rows = dict(stored.endpoints)
@@ -150,7 +150,7 @@ class _Facts:
         return format_some(endpoint_labels(keys, endpoint_names([self.stored])))
 
 
-def _find_answer(stored: ServiceState) -> tuple[str, ...]:
+def find_answer(stored: ServiceState) -> tuple[str, ...]:
     """Return the addresses in DNS, or those targets of the CNAME that lead to any."""
     if stored.service.answer != "cname":
         return published_addresses(stored)

@@ -150,15 +150,15 @@ def mirrored_names(state: State, publisher: Publisher) -> list[Name]:
     return [inner.definition.fqdn for inner in _iter_mirrored(state, publisher)]
 
 
-def find_followers(state: State, fqdn: Name) -> set[Name]:
-    """Return the other services and ALIAS records whose host names lead to a name, at any depth."""
-    reached = {fqdn}
-    unvisited = [fqdn]
+def find_followers(state: State, *names: Name) -> set[Name]:
+    """Return the other services and ALIAS records whose host names lead to one of the names, at any depth."""
+    reached = set(names)
+    unvisited = list(names)
     while unvisited:
         followers = set(state.watchers.get((unvisited.pop(), "name"), ())) - reached
         reached |= followers
         unvisited += followers
-    return reached - {fqdn}
+    return reached.difference(names)
 
 
 def find_service_targets(state: State, stored: ServiceState) -> list[str]:

@@ -1,0 +1,78 @@
+"""Group the faults that have one cause. It is a view of the State; no log entry runs it.
+
+Faults belong together if they share a server, a service or a site. A server counts with all its services and sites,
+because they notice its failure one by one.
+"""
+
+from collections import defaultdict
+from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
+
+from node.state.endpoints import iter_endpoints
+from node.state.incident_faults import Fault
+from node.state.state import State
+
+_Link = Hashable
+"""What faults can share: the name of a service, the key of a server, or a pair of "site" and a site."""
+_Unit = Hashable
+"""Stands for faults that always belong together: the key of their server, or the top of the tree that is down."""
+
+
+def group_faults(
+    state: State, faults: Sequence[Fault], open_groups: Sequence[Sequence[Fault]] = ()
+) -> list[list[Fault]]:
+    """Return the faults in groups, in time linear in the faults and in what they affect.
+
+    The result begins with one list for each of the ``open_groups``, with the faults that join it. It may be empty.
+    A fault that fits several joins the first one.
+    """
+    if not faults or (len(faults) == 1 and not open_groups):  # the usual cases need no look at all services
+        return [*([] for _ in open_groups), *([fault] for fault in faults)]
+
+    links = _find_links(state, [*faults, *(fault for group in open_groups for fault in group)])
+    waiting: dict[_Unit, list[Fault]] = defaultdict(list)
+    for fault in faults:
+        waiting[_unit_of(fault)].append(fault)
+    units_by_link: dict[_Link, list[_Unit]] = defaultdict(list)
+    for unit in waiting:
+        for link in links[unit]:
+            units_by_link[link].append(unit)
+
+    def collect(first_units: Iterable[_Unit]) -> list[Fault]:
+        """Take all waiting faults that these units lead to. Each link is followed only once."""
+        group: list[Fault] = []
+        units = list(first_units)
+        for unit in units:
+            group += waiting.pop(unit, ())
+            for link in links.pop(unit, ()):
+                units += units_by_link.pop(link, ())
+        return sorted(group, key=lambda fault: fault.key)
+
+    groups = [collect(map(_unit_of, group)) for group in open_groups]
+    return groups + [collect([unit]) for unit in list(waiting) if unit in waiting]
+
+
+def _unit_of(fault: Fault) -> _Unit:
+    return fault.server or fault.trees[0].top
+
+
+def _find_links(state: State, faults: Collection[Fault]) -> dict[_Unit, set[_Link]]:
+    links: dict[_Unit, set[_Link]] = {}
+    for fault in faults:
+        unit = _unit_of(fault)
+        if fault.server:
+            links.setdefault(unit, {unit}).update(tree.top for tree in fault.trees)
+        elif unit not in links:
+            links[unit] = {unit, *(server.key for server in fault.trees[0].servers)}
+    _add_places(state, links)
+    return links
+
+
+def _add_places(state: State, links: Mapping[_Unit, set[_Link]]) -> None:
+    """Add to the links of each server all the services and sites that have it."""
+    for fqdn, stored in state.services.items():
+        if any(key in links for key, _ in stored.endpoints):
+            for (key, _), (endpoint, _) in zip(stored.endpoints, iter_endpoints(stored), strict=True):
+                if key in links:
+                    links[key].add(fqdn)
+                    if endpoint.site:
+                        links[key].add(("site", endpoint.site))

@@ -1,0 +1,106 @@
+"""Sum up a group of faults as the values of an event. ``node.state.texts.incidents`` turns them into words.
+
+Only the first items of each list are kept, so the size does not depend on the number of faults.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Sequence
+
+from node.state.apply.health_events import vote_values
+from node.state.event_values import LISTED_MAX, list_values
+from node.state.incident_faults import FailingTree, Fault
+from node.state.publishers import published_addresses
+from node.state.state import EndpointState, State
+from node.state.terms import Severity
+from node.state.tree import find_sites
+from node.zone.name import Name, format_name
+
+_SAMPLE_MAX = 100
+"""The number of servers that are asked for the reason of their failure."""
+
+
+def severity_of(faults: Iterable[Fault]) -> Severity:
+    """Return ``critical`` if there is an outage among the faults."""
+    return "critical" if any(not fault.server for fault in faults) else "warning"
+
+
+def describe_faults(state: State, faults: Sequence[Fault]) -> dict[str, str]:
+    """Return the severity, the names that are down and those that are served, and the servers with their sites."""
+    outages = [fault for fault in faults if not fault.server]
+    servers = [fault for fault in faults if fault.server]
+    down = _list_trees(outages)
+    served = [tree for tree in _list_trees(servers) if tree.is_served]
+    if not servers:  # for example, a drain has left a name with a server that failed long ago
+        servers = [
+            Fault(cause.service, cause.key, cause.site, [], False) for tree in down for cause in tree.servers
+        ]
+
+    values = {"severity": severity_of(faults)}
+    down_names = {fault.name for fault in outages}
+    values |= _name_values("down", [name for tree in down for name in tree.names if name in down_names])
+    kinds = {tree.outage for tree in down if tree.outage}
+    if len(kinds) == 1:
+        values["outage"] = kinds.pop()
+    values |= _name_values("served", [name for tree in served for name in tree.names])
+    values |= _server_values(state, servers)
+
+    failed_sites = {fault.site for fault in servers}
+    if failed_sites and "" not in failed_sites:
+        values |= _site_values("sites", sorted(failed_sites))
+        values |= _site_values("sites_in_use", _find_other_sites(state, served, failed_sites))
+    return values
+
+
+def _list_trees(faults: Iterable[Fault]) -> list[FailingTree]:
+    """Return the trees that the faults affect. Those with the most names and servers are the best known."""
+    trees = {tree.top: tree for fault in faults for tree in fault.trees}
+    return sorted(trees.values(), key=lambda tree: (-len(tree.names), -len(tree.servers), tree.top))
+
+
+def _name_values(key: str, names: Sequence[Name]) -> dict[str, str]:
+    values = list_values(key, [format_name(name) for name in names[:LISTED_MAX]])
+    return values | {f"{key}_count": str(len(names))} if names else {}
+
+
+def _site_values(key: str, sites: Sequence[str]) -> dict[str, str]:
+    """Like ``list_values``, but with commas, because the name of a site may have spaces."""
+    return list_values(key, sites) | {key: ",".join(sites[:LISTED_MAX])} if sites else {}
+
+
+def _server_values(state: State, faults: Iterable[Fault]) -> dict[str, str]:
+    """Return the servers, the display names of the first ones, and why most of them have failed."""
+    services = {fault.server: state.whole.services[fault.name] for fault in faults}
+    keys = sorted(services)
+    values = list_values("servers", keys)
+    names = {
+        endpoint.key: endpoint.name
+        for key in keys[:LISTED_MAX]
+        for endpoint in services[key].service.endpoints
+        if endpoint.name and endpoint.key == key
+    }
+    values |= {f"name.{key}": name for key, name in names.items()}
+
+    rows = [dict(services[key].endpoints)[key] for key in keys[:_SAMPLE_MAX]]
+    if rows and all(row.is_flapping for row in rows):
+        values["hold"] = "flapping"
+    for evidence, _ in Counter(filter(None, map(_find_evidence, rows))).most_common(1):
+        values["evidence"] = evidence
+    return values
+
+
+def _find_evidence(row: EndpointState) -> str:
+    return vote_values(row, dict(row.votes))["evidence"]
+
+
+def _find_other_sites(state: State, served: Iterable[FailingTree], failed_sites: Collection[str]) -> list[str]:
+    """Return the sites to which all visitors go now; none if some stay, or go to a server without a site."""
+    in_use: set[str] = set()
+    for tree in served:
+        stored = state.services.get(tree.top)
+        if stored is None:  # a view may have only the ALIAS
+            return []
+        sites = find_sites(state, stored)
+        in_use.update(sites.get(address, "") for address in published_addresses(stored))
+        if "" in in_use or not in_use.isdisjoint(failed_sites):
+            return []
+    return sorted(in_use)

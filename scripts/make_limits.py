@@ -96,7 +96,9 @@ LIMITS = {
         "api.http.routes:LIMIT_MAX": "Items on one page of a list in the API",
         "api.v1.models:OPERATIONS_MAX": "Operations in one request to `/v1/batch`",
         "api.v1.timed_bodies:DURATION_S_MAX": "Duration of a drain, forced verdict or maintenance (`--for`)",
-        "api.v1.timed_bodies:YEARS_AHEAD_MAX": "Years until a planned maintenance begins",
+        "api.v1.timed_bodies:YEARS_AHEAD_MAX": "Years until a planned drain or maintenance begins",
+        "state.apply.schedule:CHANGES_MAX": "Plans in the schedule, counted once for each of their services",
+        "state.apply.schedule:PATTERNS_CHARACTERS_MAX": "Length of a planned drain's selectors for one service",
         "api.http.routes:KEY_CHARACTERS_MAX": "Length of an `Idempotency-Key`",
         "api.http.http_types:REASON_CHARACTERS_MAX": (
             "Length of the reason for a change (`--reason`); a longer one is cut, with `...` and a warning"

@@ -5,6 +5,8 @@ from typing import Annotated
 from msgspec import UNSET, Struct, UnsetType, field
 
 from node.api_types.field_types import doc
+from node.api_types.plans import AnswerChange
+from node.api_types.schedule import ScheduledRow
 from node.api_types.services import MaintenanceRow, OverrideRow
 from node.api_types.writes import IsPartial, Skipped, Written
 from node.health.endpoint_texts import label_with_address
@@ -36,6 +38,12 @@ class OverridesChanged(Written):
     cached_s: Annotated[int, doc("seconds until resolvers have forgotten the former answers")]
     skipped: Skipped = field(default_factory=dict)
     is_partial: IsPartial = False
+    plans: Annotated[
+        list[ScheduledRow], doc("for a drain that begins later: its plan; `endpoints` is empty")
+    ] = field(default_factory=list)
+    answers: Annotated[list[AnswerChange], doc("for such a drain: the answers that it would change today")] = (
+        field(default_factory=list)
+    )
 
 
 class MaintenanceChanged(Written):
@@ -45,9 +53,12 @@ class MaintenanceChanged(Written):
     maintenance: MaintenanceRow | None
     published: int | UnsetType = UNSET
     endpoints: int | UnsetType = UNSET
-    cancelled: Annotated[
-        bool, doc("whether the planned maintenance was cancelled, because none was running")
-    ] = False
+    cancelled: Annotated[bool, doc("whether the next maintenance was cancelled, because none was running")] = (
+        False
+    )
+    plans: Annotated[list[ScheduledRow], doc("all planned maintenances of the service")] = field(
+        default_factory=list
+    )
 
 
 class RefreshedTargets(Struct):

@@ -30,6 +30,7 @@ import node.dashboard.pages
 import node.dashboard.push_targets
 import node.dashboard.receivers
 import node.dashboard.records
+import node.dashboard.schedule
 import node.dashboard.secondaries
 import node.dashboard.service_edit
 import node.dashboard.service_pages

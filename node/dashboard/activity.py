@@ -48,6 +48,8 @@ _TOPICS_OF_NOUNS = {
     "service": "services",
     "endpoint": "services",
     "maintenance": "services",
+    "drain": "services",
+    "schedule": "services",
     "dnssec": "dnssec",
 }
 _HEALTH_ENDINGS = (".up", ".down", "failed", "resolved", ".expired", ".abandoned", "_started", "_ended")

@@ -35,6 +35,7 @@ _TONES = {
     "service.down": "bad",
     "service.up": "ok",
     "zone.expired": "bad",
+    "schedule.missed": "warn",
     "node.down": "warn",
     "node.up": "ok",
     "problem.ended": "ok",

@@ -306,10 +306,10 @@ DECODING_ERRORS = (msgspec.DecodeError, ValueError)
 
 
 def key_text(key: Any) -> str:
-    """Return a key for people. It is a domain name, a text, or a tuple of texts."""
+    """Return a key for people. It is a domain name, a text, or a tuple of these."""
     if isinstance(key, bytes):
         return format_name(Name(key))
-    return key if isinstance(key, str) else " ".join(key)
+    return key if isinstance(key, str) else " ".join(map(key_text, key))
 
 
 def put_object[S: msgspec.Struct](

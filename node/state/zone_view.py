@@ -16,6 +16,7 @@ from node.state.all_kinds import KINDS
 from node.state.changes.audit_log import find_entry
 from node.state.host_targets import with_watchers
 from node.state.publishers import with_hosts
+from node.state.schedule import select_rows
 from node.state.state import AuditEntry, AuditLog, Event, Publisher, State, ZoneView
 from node.state.zone_lifetimes import zone_lifetime
 from node.zone.name import Name, to_text
@@ -39,6 +40,10 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
     aliases = view.aliases if state.aliases is old.aliases else _select_publishers(state.aliases, zones)
     if state.leases is not old.leases:
         leases = Map({key: lease for key, lease in state.leases.items() if key.zone in zones})
+
+    schedule = view.schedule
+    if state.schedule is not old.schedule or (state.schedule and services is not view.services):
+        schedule = select_rows(state.schedule, services, zones)  # a service can move to another zone
 
     objects: dict[str, Any] = {}
     for kind in KINDS.values():
@@ -80,6 +85,7 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
         former_records=_select(state.former_records, zones),
         services=services,
         aliases=aliases,
+        schedule=schedule,
         leases=leases,
         class_rrsets=class_rrsets,
         events=events,

@@ -7,7 +7,8 @@ from collections.abc import Container, Iterable, Iterator
 
 from node.api.http.http_types import Identity
 from node.api.http.problem_details import Problem
-from node.state.all_kinds import KINDS
+from node.state.all_kinds import KINDS, read_command
+from node.state.apply.schedule import SCHEDULE
 from node.state.model.class_types import ChangeClassRRset
 from node.state.model.command import (
     BatchCommand,
@@ -88,6 +89,8 @@ def required_scopes(command: Command, state: State) -> Iterable[Need]:
         for step in command.steps:
             needs += required_scopes(step, state)
         return needs
+    if isinstance(command, Put | Delete) and command.kind == SCHEDULE.name:
+        return (Need(SCHEDULE.write_scope, _zone_of_plan(command, state)),)
     if isinstance(command, Put | Delete):
         return (Need(KINDS[command.kind].write_scope),)
     if isinstance(command, ChangeClassRRset):
@@ -112,6 +115,14 @@ def _affected_zones(command: Command, state: State) -> list[Name | None]:
         present = find_publisher(state, command.service.fqdn)
         return [zone] if present is None else [zone, present.zone]
     return [_zone_of(state, fqdn) for fqdn in command.own_services()] or [None]
+
+
+def _zone_of_plan(command: Put | Delete, state: State) -> Name | None:
+    try:
+        _, (fqdn, _), _ = read_command(command)
+    except ValueError:  # the log refuses it as invalid
+        return None
+    return _zone_of(state, fqdn)
 
 
 def _zone_of(state: State, fqdn: Name) -> Name | None:

@@ -1,12 +1,12 @@
 """The times in requests for drains, forced verdicts, failovers and maintenances."""
 
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 from msgspec import Meta
 
-from node.api.http.problem_details import invalid_body
+from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.request_body import Body
-from node.api_types.times import parse_time
+from node.api_types.times import format_time, parse_time
 from node.util.times import parse_datetime
 from node.util.validation import Require
 
@@ -15,7 +15,13 @@ YEARS_AHEAD_MAX = 100
 
 
 _DurationSeconds = Annotated[float, Meta(gt=0, le=DURATION_S_MAX)]
-_Timestamp = Annotated[str, Require(parse_datetime)]
+StartTime = Annotated[
+    Annotated[str, Require(parse_datetime)] | None,
+    Meta(
+        description=f"when it begins, RFC 3339, at most {YEARS_AHEAD_MAX} years ahead; default: now",
+        examples=["2026-11-22T22:00:00Z"],
+    ),
+]
 
 
 class TimedBody(Body):
@@ -30,22 +36,24 @@ class TimedBody(Body):
         return 0 if self.for_s is None else from_ms + round(self.for_s * 1000)
 
 
-class MaintenanceBody(TimedBody):
-    """A request to freeze the verdicts of a service."""
+class Period(NamedTuple):
+    """When something begins and ends, in ms since 1970. A start of 0 is at once, and an end of 0 is never."""
 
-    from_at: Annotated[
-        _Timestamp | None,
-        Meta(
-            description="when it begins, RFC 3339, at most 100 years ahead; default: now",
-            examples=["2026-11-22T22:00:00Z"],
-        ),
-    ] = None
+    from_ms: int
+    until_ms: int
 
-    def from_ms(self, now_ms: int) -> int:
-        """Return when it begins, in ms since 1970; 0 for at once. Raises ``Problem``."""
-        # Programs in Go send the year 1 for a time that is not set.
-        from_ms = max(0, parse_time(self.from_at) or 0)
-        if from_ms > now_ms + YEARS_AHEAD_MAX * 1000 * DURATION_S_MAX:
-            detail = f"must not be more than {YEARS_AHEAD_MAX} years ahead; leave it out to begin now"
-            raise invalid_body([("/from_at", detail)])
-        return from_ms
+
+def read_period(noun: str, body: TimedBody, from_at: str | None, now_ms: int, default_s: int = 0) -> Period:
+    """Return the times of a request; it lasts for ``default_s`` if it gives no duration. Raises ``Problem``."""
+    # Programs in Go send the year 1 for a time that is not set.
+    from_ms = max(0, parse_time(from_at) or 0)
+    if from_ms > now_ms + YEARS_AHEAD_MAX * 1000 * DURATION_S_MAX:
+        detail = f"must not be more than {YEARS_AHEAD_MAX} years ahead; leave it out to begin now"
+        raise invalid_body([("/from_at", detail)])
+    until_ms = body.until_ms(from_ms or now_ms)
+    if not until_ms and default_s:
+        until_ms = max(from_ms, now_ms) + 1000 * default_s
+    if 0 < until_ms < now_ms:
+        detail = f"the {noun} would have ended at {format_time(until_ms)}, which has passed"
+        raise Problem("invalid", detail, "check the date of its start, or leave the start out to begin now")
+    return Period(from_ms, until_ms)

@@ -19,6 +19,7 @@ from node.health.service import Endpoint, RecordValue, ServiceDefaults, host_nam
 from node.state import snapshot
 from node.state.all_kinds import KINDS, later_tables
 from node.state.apply import aliases, classes, hosts, secondary_zones, users
+from node.state.apply.schedule import SCHEDULE
 from node.state.apply.signing import settings_problem
 from node.state.apply.votes import reevaluate_older_services
 from node.state.changes.audit_log import with_restored, with_summaries
@@ -419,6 +420,8 @@ def _restored_objects(kind: Kind[Any], rows: list[Any], content: State, index: i
         problem = kind.problem(row.spec)
         if kind.is_zone and key not in content.zones:
             problem = problem or "the zone is missing"
+        if kind is SCHEDULE and row.spec.fqdn not in content.services:
+            problem = problem or "the service is missing"
         if problem is not None:
             raise BadState(f"the {kind.noun} {key_text(key)[:100]}: {problem}")
         restored[key] = msgspec.structs.replace(row, index=index)

@@ -34,6 +34,7 @@ from node.state.model.command_types import (
     SignZone,
     UnsignZone,
 )
+from node.state.model.schedule_types import ReportSchedule
 from node.state.model.secondary_types import PromoteZone
 from node.state.state import Event, EventValues
 from node.zone.name import to_text
@@ -52,6 +53,7 @@ _OWN_KINDS: dict[type[BaseCommand], tuple[str, ...]] = {
     SetOverrides: _OVERRIDDEN,
     ClearOverrides: ("endpoint.override_cleared",),
     EndHolds: ("endpoint.hold_ended",),
+    ReportSchedule: ("schedule.",),
     Seed: ("cluster.seeded", "node."),  # a change of the members has this command, too
     RestorePieces: ("restore.completed",),
 }
@@ -75,7 +77,10 @@ def find_request(draft: Draft, events: Sequence[Event]) -> EventValues:
     """
     entry = draft.entry
     by_subject: dict[str, EventValues] = {}
-    for command, own_events in draft.step_events or [(entry.command, list(events))]:
+    steps = draft.step_events or [(entry.command, list(events))]
+    if isinstance(steps[0][0], ReportSchedule):  # its author asked for the other steps long ago
+        steps = steps[:1]
+    for command, own_events in steps:
         for request in _requests_of(command, own_events):
             by_subject.setdefault(request.subject, request)
     if entry.purpose is not None:
@@ -97,7 +102,7 @@ def _requests_of(command: BaseCommand, events: Sequence[Event]) -> list[EventVal
     own = [event for event in events if event.kind.startswith(kinds)] or events[:1]
     if isinstance(command, Put | Delete):
         own = own[-1:]  # a catalog's zone is deleted before the catalog
-    elif not isinstance(command, SetOverrides | ClearOverrides | EndHolds):
+    elif not isinstance(command, SetOverrides | ClearOverrides | EndHolds | ReportSchedule):
         own = own[:1]
     return [EventValues(event.kind, event.subject, event.data) for event in own]
 

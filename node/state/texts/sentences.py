@@ -106,6 +106,10 @@ _SENTENCES: dict[str, Template] = {
     "maintenance.started": "{actor} started maintenance of {name}",
     "maintenance.scheduled": "{actor} scheduled maintenance of {name}",
     "maintenance.ended": _maintenance_ended,
+    "drain.scheduled": "{actor} scheduled a drain in {name}",
+    "drain.cancelled": "{actor} cancelled the planned drain in {name}",
+    "schedule.started": "The {action} that {actor} planned began in {name}",
+    "schedule.missed": "The planned {action} in {name} could not begin before its end",
     # Only requests have these kinds.
     "change.undone": "{actor} undid a change to {name}",
     "configuration.applied": "{actor} applied a configuration file",

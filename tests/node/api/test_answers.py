@@ -91,6 +91,7 @@ def _full(tmp_path_factory: pytest.TempPathFactory) -> Api:
         TOKEN.put(ApiToken("admin", b"\x01" * 32, ("admin",))),
         CATALOG.put(Catalog(from_text("catalog.invalid"), ("*",))),
         KINDS["oidc"].put(EXAMPLES["oidc"].spec),
+        KINDS["schedule"].put(EXAMPLES["schedule"].spec),
         PutUser("alice", ("read",)),
         JOIN_TOKEN.put(JoinToken("a1b2c3", b"\x03" * 32, NOW_MS + 60_000)),
     ):
@@ -208,6 +209,7 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("DELETE", "/v1/services/{fqdn}/failover", {}),
     ("PUT", "/v1/services/{fqdn}/maintenance", {}),
     ("DELETE", "/v1/services/{fqdn}/maintenance", {}),
+    ("DELETE", "/v1/schedule/{id}", {}),
     (
         "POST",
         "/v1/rrsets",

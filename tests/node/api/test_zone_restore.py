@@ -63,6 +63,7 @@ from node.zone.serial import is_newer
 from tests.support.api.dnssec import sign
 from tests.support.api.fake_cluster import KEYRING, NOW_MS, SETTINGS, SITES, WWW, ZONE, Api
 from tests.support.api.fake_cluster import service as make_service
+from tests.support.api.schedule import HOUR_S, list_plans, plan_drain, plan_maintenance
 from tests.support.api.tokens import bearer
 from tests.support.api.users import PASSWORD, password_hash, session_of
 
@@ -647,3 +648,13 @@ def test_deletion_is_not_advised_for_a_zone_that_was_signed_elsewhere_since(api:
     do(api, PutZone(ZONE, SETTINGS, tuple(record(line).rrset for line in lines)))
     assert "keep the zone" in restore(api, unsigned, 409)["hint"]
     assert "delete the zone" in restore(api, back_up(api), 409)["hint"]
+
+
+def test_plans_return_unless_their_time_is_over(api: Api) -> None:
+    plan_maintenance(api)
+    (later,) = plan_drain(api, "192.0.2.10", after_s=5 * HOUR_S).json()["plans"]
+    saved = back_up(api)
+    delete(api)
+    api.cluster.now_ms += 3000 * HOUR_S
+    restore(api, saved)
+    assert [plan["id"] for plan in list_plans(api)] == [later["id"]]

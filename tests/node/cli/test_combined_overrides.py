@@ -62,7 +62,7 @@ def test_off_says_what_it_ends(run_commands: RunCommands) -> None:
     *_, first, second = run_commands(*TWO_WINDOWS, f"{MAINTENANCE} off", f"{MAINTENANCE} off")
     assert "maintenance ended" in first.out
     assert "maintenance scheduled from" in first.out
-    assert "the planned one is cancelled" in second.out
+    assert "the next planned one is cancelled" in second.out
 
 
 def test_event_says_that_a_plan_was_cancelled(run_commands: RunCommands) -> None:

@@ -3,6 +3,7 @@
 import pytest
 
 from node.cli.errors import ExitCode
+from node.state.schedule import with_next_maintenance
 from node.zone.name import format_name, from_text
 from tests.support.api.customers import BLUE, GREEN, add_customers, blue_green
 from tests.support.api.fake_cluster import FakeCluster
@@ -21,7 +22,11 @@ def published(cluster: FakeCluster) -> list[str]:
 
 
 def in_maintenance(cluster: FakeCluster) -> set[str]:
-    return {format_name(fqdn) for fqdn, stored in cluster.state.services.items() if stored.maintenance}
+    """Return the services with a running or planned maintenance."""
+    state = cluster.state
+    return {
+        format_name(fqdn) for fqdn, stored in state.services.items() if with_next_maintenance(state, stored)
+    }
 
 
 @pytest.mark.parametrize(

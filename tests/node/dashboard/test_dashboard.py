@@ -25,6 +25,7 @@ from tests.support.api.pages import text
 PAGES = (
     "/",
     "/services",
+    "/schedule",
     SERVICE,
     f"{SERVICE}?range=24h",
     "/zones",

@@ -502,20 +502,23 @@ def test_page_shows_a_running_and_a_planned_maintenance(api: Api) -> None:
     assert "Cancel maintenance" in page
 
 
-@pytest.mark.parametrize(("action", "is_running"), [("cancel-maintenance", True), ("maintained", False)])
+@pytest.mark.parametrize(("action", "is_running"), [("cancel-plan", True), ("maintained", False)])
 def test_button_of_a_maintenance_never_ends_the_other(api: Api, action: str, is_running: bool) -> None:
     send(api, SERVICE, action="maintenance", from_at="2099-01-01T22:00")
     send(api, SERVICE, action="maintenance")
-    assert send(api, SERVICE, action=action).status_code == 303
-    assert send(api, SERVICE, action=action).status_code == 409
-    assert [part.active for part in api.cluster.state.services[WWW].maintenance.parts] == [is_running]
+    (plan,) = api.get("/v1/schedule").json()["items"]
+    assert send(api, SERVICE, action=action, plan=plan["id"]).status_code == 303
+    assert send(api, SERVICE, action=action, plan=plan["id"]).status_code == (404 if is_running else 409)
+    assert api.cluster.state.services[WWW].is_in_maintenance == is_running
+    assert bool(api.cluster.state.schedule) != is_running
 
 
 @pytest.mark.parametrize("format_", [4, 5])
 def test_only_planned_maintenance_is_cancelled(api: Api, format_: int) -> None:
     api.cluster.state = replace(api.cluster.state, format=format_)
     send(api, SERVICE, action="maintenance", from_at="2099-01-01T22:00")
-    send(api, SERVICE, action="cancel-maintenance")
+    (plan,) = api.get("/v1/schedule").json()["items"]
+    send(api, SERVICE, action="cancel-plan", plan=plan["id"])
     assert api.cluster.state.services[WWW].maintenance is None
 
 

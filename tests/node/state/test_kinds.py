@@ -8,6 +8,8 @@ import pytest
 from node.api.auth.authorization import require_allowed
 from node.api.http.http_types import Identity
 from node.api.http.problem_details import Problem
+from node.health.check import Check
+from node.health.service import Service
 from node.state import snapshot
 from node.state.all_kinds import KINDS, changes
 from node.state.apply.restore import pieces_for_log
@@ -15,7 +17,7 @@ from node.state.changes.audit_log import find_entry
 from node.state.changes.comparison import compare
 from node.state.changes.plan import DesiredState, Plan, make_plan
 from node.state.changes.undo import find_differences, plan_undo
-from node.state.kinds import Change, Kind, key_text
+from node.state.kinds import Change, Kind
 from node.state.machine import apply
 from node.state.model.command import (
     BatchCommand,
@@ -60,8 +62,12 @@ def refusal(state: State, command: Command) -> str:
     return result.code
 
 
+WWW = Service(fqdn=from_text("www.example.org"), zone=ZONE.zone, check=Check("none", 0), endpoints=())
+"""The service that the example of a plan is for."""
 EMPTY = run(
-    State(format=FORMAT), Seed(MEMBERS, (ZONE,)), KINDS["token"].put(ApiToken("admin", bytes(32), ("admin",)))
+    State(format=FORMAT),
+    Seed(MEMBERS, (ZONE,), (WWW,)),
+    KINDS["token"].put(ApiToken("admin", bytes(32), ("admin",))),
 )
 
 
@@ -152,7 +158,7 @@ def test_snapshot_backup_and_restore(kind: Kind[Any]) -> None:
 
 @for_all_kinds
 def test_comparison_of_backups(kind: Kind[Any]) -> None:
-    name = key_text(kind.key(EXAMPLES[kind.name].spec))
+    name = kind.name_of(kind.key(EXAMPLES[kind.name].spec))
     for word, states in zip(("added", "changed", "removed"), life_of(kind).values(), strict=True):
         summaries = [snapshot.summarize(snapshot.dump(state)).state for state in states]
         differences = compare(*summaries, *map(snapshot.dump, states))
@@ -245,7 +251,7 @@ def test_refusal_without_the_scope(kind: Kind[Any]) -> None:
 @for_all_kinds
 def test_clients_of_other_zones(kind: Kind[Any]) -> None:
     _, state = life_of(kind)["create"]
-    view = update_view(ZoneView(readable=frozenset({ZONE.zone})), state)
+    view = update_view(ZoneView(readable=frozenset({from_text("example.com")})), state)
     assert (not kind.rows(view)) == EXAMPLES[kind.name].is_hidden
     assert msgspec.msgpack.encode(EXAMPLES[kind.name].spec) not in msgspec.msgpack.encode(dict(kind.rows(view)))
 

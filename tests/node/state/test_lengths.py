@@ -123,6 +123,7 @@ FURTHER_COMMANDS = (
     PutUser("bob", ("read",), password="", subject="issuer 1"),
     RevokeUserTokens("alice", ("laptop",)),
     DeleteClassMap("regions"),
+    put_example("schedule", writable_zones=(ZONE,)),
     RequestRefresh((EXAMPLES["secondary-zone"].spec.name,)),
     put_example("catalog", groups=(("b.*", "group"),), secondaries=("192.0.2.53:53",)),
     BatchCommand((KINDS["target"].delete("knot"),)),

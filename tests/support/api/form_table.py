@@ -253,9 +253,29 @@ FORMS = {
         'service: "maintained"', SERVICE, "End maintenance", given=(put(f"{SERVICE}/maintenance"),)
     ),
     "cancel maintenance": FormCase(
-        'service: "cancel-maintenance"',
+        'service: "cancel-plan"',
         SERVICE,
         "Cancel maintenance",
+        given=(put(f"{SERVICE}/maintenance", from_at="2023-12-01T22:00:00Z"),),
+    ),
+    "plan drain": FormCase(
+        'schedule: "drain-form"',
+        "/schedule",
+        "Preview",
+        ("Plan drain",),
+        {"endpoints": "192.0.2.10", "from_at": "2023-12-01T22:00"},
+    ),
+    "plan maintenance": FormCase(
+        'schedule: "maintenance-form"',
+        "/schedule",
+        "Preview",
+        ("Plan maintenance",),
+        {"services": "www.example.org", "from_at": "2023-12-01T22:00"},
+    ),
+    "cancel plan": FormCase(
+        'schedule: "cancel"',
+        "/schedule",
+        "Cancel plan",
         given=(put(f"{SERVICE}/maintenance", from_at="2023-12-01T22:00:00Z"),),
     ),
     "test service": FormCase("service: Test now", SERVICE, "Test now", entries=0),

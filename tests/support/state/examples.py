@@ -91,6 +91,7 @@ from node.state.model.command_types import (
     WithdrawVotes,
 )
 from node.state.model.quota_types import Quota
+from node.state.model.schedule_types import ReportSchedule
 from node.state.model.secondary_types import (
     FinishRefresh,
     FollowCatalog,
@@ -180,6 +181,7 @@ COMMANDS: tuple[Command, ...] = (
     ClearOverrides((EndpointKey(WWW, "192.0.2.1"),)),
     SetMaintenance(WWW, True, 5, 6),
     ApplySchedule(7),
+    ReportSchedule("3fa81c20", (WWW,), "blocked", "no endpoint matches"),
     ControlPush("knot", "pause"),
     SetOverrides(
         (EndpointKey(WWW, "192.0.2.1"),),
@@ -290,6 +292,7 @@ HISTORY: tuple[Command, ...] = (
     put_alias(from_text("shop", ZONE), ZONE, "lb.example.org"),
     ChangeZone(ZONE, (PutRRset(rrset("lb", "A", "192.0.2.8")),)),
     *(put(kind, EXAMPLES[name].spec) for name, kind in KINDS.items()),
+    ReportSchedule("3fa81c20", (WWW,), "blocked", "no endpoint matches"),
     UseJoinToken(b"\x03" * 32, b"\x04" * 32, "ns9", "192.0.2.9:7300"),
 )
 """A log that leads to a State with something of everything."""

@@ -15,6 +15,7 @@ from node.health.flap_damping import Failback
 from node.health.service import Endpoint, ServiceDefaults
 from node.probe.permissions import CheckPermissions
 from node.state.all_kinds import KINDS
+from node.state.apply.schedule import SCHEDULE
 from node.state.model.class_types import ChangeClassRRset, DeleteClassMap, PutClassMap
 from node.state.model.command import (
     BatchCommand,
@@ -82,6 +83,7 @@ ORG, NET, SIGNED, SECONDARY = map(from_text, ("example.org", "example.net", "sig
 NOW_S = NOW_MS // 1000
 CONFIRMATIONS = {"alice": PASSWORD, "login": secret_of("admin")}
 PERMISSIONS = CheckPermissions(credentials={"monitor": (), "shared": (ip_network("192.0.2.0/24"),)})
+FOREIGN_PLAN = replace(EXAMPLES["schedule"].spec, fqdn=from_text("www.example.net"))
 ANY_EXAMPLE = {type(command).__name__: command for command in COMMANDS}
 
 
@@ -228,6 +230,8 @@ def special_examples() -> dict[str, list[Command]]:
         "AddUserToken: for root": [AddUserToken("root", token)],
         "RevokeUserTokens: of alice": [RevokeUserTokens("alice", ("ci",))],
         "RevokeUserTokens: of root": [RevokeUserTokens("root")],
+        "Put: a plan for www.example.net": [SCHEDULE.put(FOREIGN_PLAN)],
+        "Delete: a plan for www.example.net": [SCHEDULE.put(FOREIGN_PLAN), SCHEDULE.delete(FOREIGN_PLAN.key)],
         "DeleteClassMap": [ANY_EXAMPLE[PutClassMap.__name__], DeleteClassMap("regions")],
     }
 

@@ -1,0 +1,254 @@
+"""The leader starts planned drains and maintenances."""
+
+from typing import Any
+
+import pytest
+
+from node.cluster.plan_starter import RETRY_S
+from node.state.event_queries import newest_events
+from node.state.model.command_types import EndpointKey, SetMaintenance, SetOverrides
+from raft.proposal import NotCommitted
+from tests.support.api.customers import BLUE, GREEN, add_customers
+from tests.support.api.fake_cluster import NOW_MS, SEED, WWW, Api, FakeCluster
+from tests.support.api.schedule import HOUR_S, Leader, list_plans, plan_drain, plan_maintenance
+
+SERVICE = "/v1/services/www.example.org"
+ONE = "192.0.2.10"
+TWO = "192.0.2.11"
+SIX = "2001:db8::12"
+START_S = HOUR_S
+END_S = 2 * HOUR_S
+
+
+@pytest.fixture(name="api")
+def _api() -> Api:
+    cluster = FakeCluster()
+    cluster.do(SEED)
+    for address in (ONE, TWO, SIX):
+        cluster.vote(address, True)
+    return Api(cluster)
+
+
+@pytest.fixture(name="leader")
+def _leader(api: Api) -> Leader:
+    return Leader(api.cluster)
+
+
+def drains(api: Api) -> dict[str, Any]:
+    return dict(api.cluster.state.services[WWW].overrides)
+
+
+def event_kinds(api: Api) -> list[str]:
+    return [event.kind for event in newest_events(api.cluster.state)]
+
+
+def problems(api: Api) -> dict[str, Any]:
+    return {problem["code"]: problem for problem in api.get("/v1/status").json()["problems"]}
+
+
+def test_drain_begins_and_ends_in_the_name_of_its_author(api: Api, leader: Leader) -> None:
+    plan_drain(api, f"*/{ONE}", headers={"Qdns-Reason": "power work"})
+    leader.run_at(START_S - 1)
+    assert not drains(api)
+
+    leader.run_at(START_S)
+    assert (drains(api)[ONE].author, drains(api)[ONE].reason) == ("local", "power work")
+    assert list_plans(api) == []
+    newest = api.get("/v1/audit").json()["items"][0]
+    assert newest["request"]["text"] == "The drain that local planned began in www.example.org"
+
+    leader.run_at(END_S)
+    assert not drains(api)
+
+
+def test_drain_of_a_site_includes_later_servers(api: Api, leader: Leader) -> None:
+    api.put(f"{SERVICE}/endpoints/{ONE}", json={"site": "eu"})
+    plan_drain(api, "*/site:eu")
+    api.put(f"{SERVICE}/endpoints/192.0.2.20", json={"site": "eu"})
+    leader.run_at(START_S)
+    api.put(f"{SERVICE}/endpoints/192.0.2.21", json={"site": "eu"})
+    assert set(drains(api)) == {ONE, "192.0.2.20", "192.0.2.21"}
+
+
+def test_drain_leaves_out_later_services(api: Api, leader: Leader) -> None:
+    add_customers(api.cluster, "a.shop")
+    plan_drain(api, BLUE)
+    add_customers(api.cluster, "b.shop")
+    leader.run_at(START_S)
+    assert api.get("/v1/services/www.a.shop").json()["published"] == [GREEN]
+    assert api.get("/v1/services/www.b.shop").json()["published"] == [BLUE]
+
+
+def test_refused_drain_waits_and_is_reported(api: Api, leader: Leader) -> None:
+    add_customers(api.cluster, "a.shop")
+    plan_drain(api, ONE, BLUE)
+    api.cluster.vote(TWO, False)
+    leader.run_at(START_S)
+    assert not drains(api)
+    assert api.get("/v1/services/www.a.shop").json()["published"] == [BLUE]
+    assert "www.example.org" in list_plans(api)[0]["blocked"]
+    assert problems(api)["schedule_blocked"]["severity"] == "warning"
+
+    api.cluster.vote(TWO, True)
+    entries = len(api.cluster.entries)
+    leader.run_at(START_S + RETRY_S - 1)
+    assert len(api.cluster.entries) == entries
+    leader.run_at(START_S + RETRY_S)
+    assert set(drains(api)) == {ONE}
+    assert "schedule_blocked" not in problems(api)
+
+
+def test_retries_leave_no_events(api: Api, leader: Leader) -> None:
+    plan_drain(api, "www.example.org/*")
+    before = event_kinds(api)
+    for attempt in range(3):
+        leader.run_at(START_S + attempt * RETRY_S)
+    assert event_kinds(api) == before
+
+
+def test_allow_empty_is_kept_until_the_start(api: Api, leader: Leader) -> None:
+    plan_drain(api, "www.example.org/*", params={"allow_empty": "true"})
+    leader.run_at(START_S)
+    assert len(drains(api)) == 3
+
+
+def test_blocked_plan_stops_no_other(api: Api, leader: Leader) -> None:
+    plan_drain(api, "www.example.org/*", after_s=START_S - 1)
+    plan_drain(api, ONE)
+    leader.run_at(START_S)
+    assert set(drains(api)) == {ONE}
+
+
+def test_internal_error_stops_no_timer(api: Api, leader: Leader, monkeypatch: pytest.MonkeyPatch) -> None:
+    plan_drain(api, ONE)
+    api.put(f"{SERVICE}/endpoints/{SIX}/drain", json={"for_s": 60})
+    monkeypatch.setattr("node.cluster.plan_starter.find_steps", None)
+    leader.run_at(START_S)
+    assert not drains(api)
+    assert "internal error" in list_plans(api)[0]["blocked"]
+
+
+def test_forced_up_endpoint_blocks_the_drain(api: Api, leader: Leader) -> None:
+    plan_drain(api, ONE)
+    api.put(f"{SERVICE}/endpoints/{ONE}/force", json={"verdict": "up"})
+    leader.run_at(START_S)
+    assert drains(api)[ONE].kind == "up"
+    assert f"www.example.org/{ONE} is forced up" in list_plans(api)[0]["blocked"]
+
+
+def test_drain_without_a_match_is_blocked(api: Api, leader: Leader) -> None:
+    plan_drain(api, ONE)
+    api.call("DELETE", f"{SERVICE}/endpoints/{ONE}")
+    leader.run_at(START_S)
+    assert list_plans(api)[0]["blocked"] == "no endpoint matches"
+
+
+@pytest.mark.parametrize(("for_s", "end_s"), [(None, None), (3 * HOUR_S, 3 * HOUR_S), (START_S + 60, END_S)])
+def test_running_drain_is_never_shortened(
+    api: Api, leader: Leader, for_s: int | None, end_s: int | None
+) -> None:
+    plan_drain(api, f"www.example.org/{ONE}")
+    api.put(f"{SERVICE}/endpoints/{ONE}/drain", json={"for_s": for_s})
+    leader.run_at(START_S)
+    assert drains(api)[ONE].until_ms == (NOW_MS + 1000 * end_s if end_s else 0)
+    assert list_plans(api) == []
+
+
+@pytest.mark.parametrize(("for_s", "end_s"), [(3 * HOUR_S, 3 * HOUR_S), (START_S + 60, END_S)])
+def test_running_maintenance_is_never_shortened(api: Api, leader: Leader, for_s: int, end_s: int) -> None:
+    plan_maintenance(api)
+    api.put(f"{SERVICE}/maintenance", json={"for_s": for_s})
+    leader.run_at(START_S)
+    assert api.cluster.state.services[WWW].maintenance.until_ms == NOW_MS + 1000 * end_s
+    assert list_plans(api) == []
+
+
+def test_drain_just_before_the_start_is_not_shortened(api: Api, leader: Leader) -> None:
+    plan_drain(api, ONE)
+    api.cluster.before = lambda: api.cluster.do(SetOverrides((EndpointKey(WWW, ONE),), "drain"))
+    leader.run_at(START_S)
+    leader.run_at(START_S + 1)
+    assert drains(api)[ONE].until_ms == 0
+    assert list_plans(api) == []
+
+
+def test_maintenance_just_before_the_start_is_not_shortened(api: Api, leader: Leader) -> None:
+    plan_maintenance(api)
+    api.cluster.before = lambda: api.cluster.do(SetMaintenance(WWW, True))
+    leader.run_at(START_S)
+    assert api.cluster.state.services[WWW].maintenance.until_ms == 0
+
+
+def test_plan_that_is_cancelled_just_before_the_start_does_not_begin(api: Api, leader: Leader) -> None:
+    plan_maintenance(api)
+    api.cluster.before = lambda: api.cluster.do(SetMaintenance(WWW, False))
+    leader.run_at(START_S)
+    assert api.cluster.state.services[WWW].maintenance is None
+
+
+def test_server_stays_out_between_two_drains_in_a_row(api: Api, leader: Leader) -> None:
+    plan_drain(api, ONE)
+    plan_drain(api, ONE, after_s=END_S)
+    leader.run_at(START_S)
+    leader.run_at(END_S)
+    assert "endpoint.override_cleared" not in event_kinds(api)
+    assert drains(api)[ONE].until_ms == NOW_MS + 3000 * HOUR_S
+
+
+def test_each_of_several_maintenances_takes_place(api: Api, leader: Leader) -> None:
+    plan_maintenance(api, after_s=5 * HOUR_S)
+    plan_maintenance(api)
+    seen = []
+    for hour in range(7):
+        leader.run_at(hour * HOUR_S)
+        seen.append(api.cluster.state.services[WWW].is_in_maintenance)
+    assert seen == [False, True, False, False, False, True, False]
+
+
+def test_next_leader_starts_late_and_keeps_the_end(api: Api, leader: Leader) -> None:
+    plan_drain(api, ONE)
+    api.cluster.refusal = NotCommitted("no-leader", "there is no leader")
+    leader.run_at(START_S)
+    api.cluster.refusal = None
+    assert list_plans(api)[0]["blocked"] == ""
+
+    Leader(api.cluster).run_at(END_S - 60)
+    assert drains(api)[ONE].until_ms == NOW_MS + 1000 * END_S
+
+
+def test_missed_plan_changes_nothing_and_is_reported(api: Api, leader: Leader) -> None:
+    plan_drain(api, ONE)
+    plan_maintenance(api)
+    leader.run_at(END_S)
+    assert event_kinds(api)[:3] == ["schedule.missed", "schedule.missed", "maintenance.scheduled"]
+    assert list_plans(api) == []
+
+
+@pytest.mark.parametrize("after_s", [START_S, END_S])
+def test_plans_wait_for_an_agreed_time(api: Api, leader: Leader, after_s: int) -> None:
+    plan_drain(api, ONE)
+    leader.is_time_agreed = False
+    leader.run_at(after_s)
+    assert len(list_plans(api)) == 1
+
+
+def test_undo_of_the_start_ends_the_drain_for_good(api: Api, leader: Leader) -> None:
+    plan_drain(api, ONE)
+    leader.run_at(START_S)
+    api.call("POST", f"/v1/audit/{api.cluster.state.index}/undo", json={}).raise_for_status()
+    leader.run_at(START_S + 60)
+    assert not drains(api)
+
+
+def test_undo_of_a_plan_that_has_begun_says_so(api: Api, leader: Leader) -> None:
+    index = plan_drain(api, ONE).json()["index"]
+    leader.run_at(START_S)
+    assert "it has begun" in api.call("POST", f"/v1/audit/{index}/undo", json={}).json()["detail"]
+
+
+def test_maintenance_that_an_earlier_format_has_stored_begins(api: Api, leader: Leader) -> None:
+    api.cluster.do(SetMaintenance(WWW, True, NOW_MS + 1000 * START_S, NOW_MS + 1000 * END_S))
+    plan_maintenance(api, after_s=5 * HOUR_S)
+    leader.run_at(START_S)
+    assert api.cluster.state.services[WWW].is_in_maintenance
+    assert len(list_plans(api)) == 1

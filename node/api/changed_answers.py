@@ -4,28 +4,29 @@ Records that the client writes itself are in the list of changes. These are the 
 of services and ALIAS records, also for each client class and site, and records with automatic hints.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
+from functools import partial
 from typing import NamedTuple
+
+from immutables import Map
+from msgspec.structs import replace
 
 from node.api_types.plans import AnswerChange
 from node.dns.lookup import lookup
-from node.dns.selection import Candidate, SelectionRule, make_rule
+from node.dns.selection import SelectionRules
 from node.health.selection import SERVICE_TYPES, address_rrsets
-from node.health.service import HostName
-from node.state.endpoints import iter_shared_addresses
 from node.state.publishers import (
-    answering_publisher,
     find_publisher,
     iter_publishers,
     mirrored_names,
     record_values,
 )
-from node.state.state import Changed, Publisher, ServiceState, State, ZoneView
+from node.state.state import Changed, Publisher, State, ZoneView
 from node.util.cancellation import until_cancelled
 from node.zone.address_hints import SVCB_TYPES, auto_targets
 from node.zone.name import Name, format_name
 from node.zone.rdata_text import rdata_to_text
-from node.zone.rrset import AAAA, CNAME, A, RRset, served_rrset, type_to_text, with_ttl_limit
+from node.zone.rrset import AAAA, A, RRset, served_rrset, type_to_text, with_ttl_limit
 
 _ALL_CLIENTS = ""
 
@@ -42,10 +43,11 @@ _Answers = dict[tuple[int, str], _Answer]
 def find_changed_answers(visible: State, before: State, after: State, changed: Changed) -> list[AnswerChange]:
     """Return the answers that differ between two States, in the zones that the client of ``visible`` may read."""
     rows: list[AnswerChange] = []
-    for zone, name in until_cancelled(sorted(_affected_names(before, after, changed))):
-        if _is_readable(visible, zone):
-            old, new = (_answers(visible, state, zone, name) for state in (before, after))
-            rows += _iter_differences(name, old, new)
+    names = sorted(key for key in _affected_names(before, after, changed) if _is_readable(visible, key[0]))
+    sides = [(state, _ChosenAnswers(visible, state)) for state in (before, after)] if names else []
+    for zone, name in until_cancelled(names):
+        old, new = (_answers(visible, state, chosen, zone, name) for state, chosen in sides)
+        rows += _iter_differences(name, old, new)
     for zone, name in until_cancelled(changed.names):
         if _is_readable(visible, zone):
             rows += _iter_hint_differences(before, after, zone, name)
@@ -66,19 +68,14 @@ def _affected_names(before: State, after: State, changed: Changed) -> set[tuple[
     return {(publisher.zone, publisher.definition.fqdn) for publisher in publishers if publisher is not None}
 
 
-def _answers(visible: State, state: State, zone: Name, name: Name) -> _Answers:
+def _answers(visible: State, state: State, chosen: "_ChosenAnswers", zone: Name, name: Name) -> _Answers:
     publisher = find_publisher(state, name)
     answers: _Answers = {}
     sources = [name]
 
     if publisher is not None and publisher.zone == zone:
         answers |= _published_answers(publisher)
-        answering = answering_publisher(state, publisher)
-        if not _is_readable(visible, answering.zone):  # its sites and classes are hidden from this client
-            answering = publisher
-        if isinstance(answering, ServiceState):
-            answers |= _weighted_answers(answering, publisher.ttl)
-            answers |= _site_answers(visible, state, answering, publisher.ttl)
+        answers |= chosen.find(publisher)
         _add_unknown_addresses(answers, publisher)
         sources += mirrored_names(state, publisher)
     elif zone in state.zones:  # a service replaces these records, or those of a wildcard, or leaves them behind
@@ -100,13 +97,7 @@ def _answers(visible: State, state: State, zone: Name, name: Name) -> _Answers:
 
 
 def _published_answers(publisher: Publisher) -> _Answers:
-    definition = publisher.definition
-    if isinstance(publisher, ServiceState) and definition.answer == "cname":
-        # With a selection by weight, each published name can be the answer.
-        keys = publisher.published[:1] if publisher.service.selection == "all" else publisher.published
-        names = tuple(f"{HostName(key).text}." for key in keys)
-        return {(CNAME, _ALL_CLIENTS): _Answer(publisher.ttl, names)} if names else {}
-    rrsets = address_rrsets(definition, record_values(publisher), publisher.ttl)
+    rrsets = address_rrsets(publisher.definition, record_values(publisher), publisher.ttl)
     return {(rrset.type, _ALL_CLIENTS): _answer_of(rrset) for rrset in rrsets}
 
 
@@ -122,53 +113,41 @@ def _add_unknown_addresses(answers: _Answers, publisher: Publisher) -> None:
         answers[A, _ALL_CLIENTS] = _Answer(publisher.ttl, (*known, *unknown))
 
 
-def _weighted_answers(service_state: ServiceState, ttl: int) -> _Answers:
-    """Return the answers that can lack published addresses.
+class _ChosenAnswers:
+    """Finds the records that the rules of a State let each kind of client get."""
 
-    Example: A and B have weight 0, so both are published. But A also belongs to a host name with a weight,
-    and gets all queries.
-    """
-    if service_state.service.selection == "all" or not any(iter_shared_addresses(service_state)):
-        return {}
+    def __init__(self, visible: State, state: State) -> None:
+        self._classes = visible.classes if isinstance(visible, ZoneView) else state.classes
+        self._node_sites = {member.site for member in state.all_members if member.site}
+        if isinstance(visible, ZoneView):  # the weights, sites and classes of other zones are hidden
+            readable = {fqdn: row for fqdn, row in state.services.items() if row.zone in visible.readable}
+            state = replace(state, services=Map(readable))
+        self._rules = {site: SelectionRules(state, (site,)) for site in ("", *self._node_sites)}
 
-    rule = make_rule(service_state, ())
-    return {
-        (type_, _ALL_CLIENTS): _chosen_answer(rule, type_, candidates, ttl)
-        for type_, candidates in rule.published.items()
-    }
+    def find(self, publisher: Publisher) -> _Answers:
+        """Return the answers for all clients, and for each class and site of nodes that gets other records."""
+        rule = self._rules[""].find(publisher)
+        if rule is None:
+            return {}
+        clients = {_ALL_CLIENTS: rule.find_offers}
+        for name, row in self._classes.items():
+            if rule.uses_class_sites or name in rule.for_classes:
+                clients[f"class {name}"] = partial(
+                    rule.find_offers, class_sites=row.spec.sites, class_name=name
+                )
+        for site in self._node_sites:
+            if rule_at_site := self._rules[site].find(publisher):
+                clients[f"site {site}"] = rule_at_site.find_offers
 
-
-def _chosen_answer(rule: SelectionRule, type_: int, candidates: Sequence[Candidate], ttl: int) -> _Answer:
-    """Return all records that queries can get from these candidates."""
-    if rule.selection != "all":
-        candidates = [candidate for candidate in candidates if candidate.weight] or candidates
-    elif type_ == CNAME:
-        candidates = candidates[:1]
-
-    rdatas = sorted({rdata for candidate in candidates for rdata in candidate.rdatas})
-    return _Answer(ttl, tuple(rdata_to_text(type_, rdata) for rdata in rdatas))
-
-
-def _site_answers(visible: State, state: State, service_state: ServiceState, ttl: int) -> _Answers:
-    """Return the answers of a service with ``prefer`` for each site of nodes, or each class, that gets its own."""
-    if service_state.service.prefer == "none":
-        return {}
-
-    preferences: dict[str, tuple[str, ...]]
-    if service_state.service.prefer == "site":
-        preferences = {f"site {member.site}": (member.site,) for member in state.all_members if member.site}
-    else:
-        classes = visible.classes if isinstance(visible, ZoneView) else state.classes
-        preferences = {f"class {name}": row.spec.sites for name, row in classes.items()}
-
-    rule = make_rule(service_state, ())
-    answers: _Answers = {}
-    for clients, sites in preferences.items():
-        for type_ in rule.published:
-            site = next((site for site in sites if (type_, site) in rule.healthy), None)
-            if site is not None:
-                answers[type_, clients] = _chosen_answer(rule, type_, rule.healthy[type_, site], ttl)
-    return answers
+        answers: _Answers = {}
+        for type_ in rule.types:
+            for label, find_offers in clients.items():
+                offers = find_offers(type_)
+                rdatas = () if offers is None else offers.rdatas
+                answer = _Answer(publisher.ttl, tuple(rdata_to_text(type_, rdata) for rdata in rdatas))
+                if rdatas and answer != answers.get((type_, _ALL_CLIENTS)):
+                    answers[type_, label] = answer
+        return answers
 
 
 def _answer_of(rrset: RRset) -> _Answer:

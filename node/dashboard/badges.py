@@ -37,7 +37,13 @@ _SERVICE_TONES = {"critical": "bad", "warning": "warn", "note": "info", "ok": "o
 _HEADLINES: dict[Condition, str] = {"down": "Down", "ipv4_down": "Down for IPv4", "failing": "Failing"}
 _ENDPOINT_WORDS = ("up", "down", "undecided", "on hold", "not in DNS", *OVERRIDE_TEXTS.values(), "unresolved")
 """In the order in which a badge counts them."""
-_SIMPLER_WORDS = {"standby": "up", "new": "undecided", "waiting": "on hold", "flapping": "on hold"}
+_SIMPLER_WORDS = {
+    "standby": "up",
+    "new": "undecided",
+    "waiting": "on hold",
+    "flapping": "on hold",
+    "short": "on hold",
+}
 
 
 def zone_badges(checks: DelegationChecks, state: State, zone_name: str) -> list[Badge]:

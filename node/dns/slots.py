@@ -15,6 +15,8 @@ from node.zone.rrset import RRset
 
 SLOT_BITS = 10
 SLOTS = 1 << SLOT_BITS
+VARIANTS_MAX = 256
+"""A slot has one byte for the number of its variant."""
 GOLDEN_MULTIPLIER = 0x9E3779B97F4A7C15
 """2 ** 64 divided by the golden ratio: the highest bits of its multiples are evenly spread."""
 NETWORK_BYTES = {4: 3, 16: 7}
@@ -43,11 +45,13 @@ class Choice:
     """These endpoints, and those that are not published now."""
     is_sticky: bool
     sign: SignRRset = field(compare=False)
+    given_slots: bytes = b""
+    """The slots, if they follow from those of several pools and not from the weights alone."""
 
     @property
     def slots(self) -> bytes:
         """The number of each slot's variant."""
-        return fill_slots(self.answered, self.configured)
+        return self.given_slots or fill_slots(self.answered, self.configured)
 
 
 def slot_of_turn(turn: int) -> int:
@@ -70,13 +74,15 @@ def _spread(number: int) -> int:
     return product >> (64 - SLOT_BITS)
 
 
-def count_slots(weights: Weights) -> dict[str, int]:
-    """Return each endpoint's number of slots: at least one, and otherwise in proportion to its weight.
-
-    An endpoint of weight 0 is left out, unless all have weight 0: then they are equal.
-    """
+def in_use(weights: Weights) -> dict[str, int]:
+    """Return the weights that count. An endpoint of weight 0 is left out, unless all have 0: then they are equal."""
     positive = {endpoint: weight for endpoint, weight in weights if weight}
-    remaining = positive or {endpoint: 1 for endpoint, _ in weights}
+    return positive or {endpoint: 1 for endpoint, _ in weights}
+
+
+def count_slots(weights: Weights) -> dict[str, int]:
+    """Return the number of slots of each endpoint ``in_use``: at least one, and otherwise as its weight asks."""
+    remaining = in_use(weights)
     quotas: dict[str, int] = {}
     total = sum(remaining.values())
     for endpoint in sorted(remaining, key=remaining.__getitem__):

@@ -3,6 +3,7 @@
 A setting that has no effect is refused where an operator enters it: in the file, the API and the dashboard.
 """
 
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
@@ -11,6 +12,7 @@ import msgspec
 from node.health.check import Check
 from node.health.selection import split_families
 from node.health.service import Endpoint, HealthSettings, Service, host_names, probe_fields
+from node.health.terms import is_ipv6
 from node.util.fields import to_data
 from node.util.text import format_seconds
 from node.zone.name import ROOT
@@ -105,6 +107,19 @@ def find_idle_settings(service: Service, voters: int) -> Iterator[Conflict]:
     yield from _vote_conflicts(service, voters)
     yield from _standby_conflicts(service)
     yield from fail_open_conflicts(service)
+    yield from _min_up_conflicts(service)
+
+
+def _min_up_conflicts(service: Service) -> Iterator[Conflict]:
+    """A pool must be able to lose endpoints, and the number of a host name's addresses is unknown here."""
+    if service.min_up == 1 or not service.endpoints or host_names(service):
+        return
+    counted = [endpoint for endpoint in service.endpoints if not is_ipv6(endpoint.key)] or service.endpoints
+    # Without standbys, all endpoints are published together.
+    groups = Counter(endpoint.priority if service.has_one_priority_at_a_time else 1 for endpoint in counted)
+    if (most := max(groups.values())) < service.min_up:
+        message = f"min_up needs {service.min_up} servers, but the pool publishes at most {most}"
+        yield Conflict("min_up", f"{message}, so outer services always avoid it; lower the number")
 
 
 def fail_open_conflicts(service: Service) -> Iterator[Conflict]:
@@ -188,6 +203,8 @@ def _answer_conflicts(service: Service) -> Iterator[Conflict]:
         yield Conflict("fallback", "there are more fallback addresses than max_answers allows; remove some")
     if service.family != "both" and not host_names(service):
         yield Conflict("family", "family has no effect without host names; remove it")
+    if 0 < service.max_answers < service.min_up:
+        yield Conflict("min_up", "min_up is more than max_answers lets the pool publish; lower it")
     if service.prefer != "none":
         yield from _single_endpoint_conflicts(service, "prefer", service.prefer)
     if service.selection != "all":
@@ -201,7 +218,11 @@ def _single_endpoint_conflicts(service: Service, key: str, value: str) -> Iterat
     if service.max_answers == 1:
         yield Conflict(key, f"{message}; remove max_answers")
     elif service.has_one_priority_at_a_time and len(priorities) > 1 and has_distinct_priorities:
-        yield Conflict(key, f"{message}; give several endpoints the same priority")
+        advice = "give several endpoints the same priority"
+        if host_names(service):
+            setting = "selection and the weights" if key == "selection" else key
+            advice += f", or, to choose among the servers of a pool, set {setting} in that pool"
+        yield Conflict(key, f"{message}; {advice}")
 
 
 def _check_conflicts(check: Check) -> Iterator[str]:

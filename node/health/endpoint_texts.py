@@ -35,6 +35,7 @@ STATES: Mapping[Reason, StateWords] = {
     "standby": StateWords("◌", "Standby", "info", "other endpoints come first"),
     "flapping": StateWords("◌", "Flapping", "warn", "its verdict changed too often"),
     "waiting": StateWords("◌", "On hold", "warn", "it is up again, but on hold"),
+    "short": StateWords("◌", "Too few up", "warn", "its pool has fewer working servers than its min_up"),
     "drained": StateWords("◌", "Drained", "info", "it is drained"),
     "forced up": StateWords("⚑", "Forced up", "warn", "it is forced up"),
     "forced down": StateWords("⚑", "Forced down", "warn", "it is forced down"),
@@ -65,7 +66,7 @@ def shown_state(verdict: str, reason: str, override: OverrideKind | None) -> str
     """
     if override is not None:
         return OVERRIDE_TEXTS.get(override, override)
-    if reason in ("flapping", "waiting", "unresolved"):
+    if reason in ("flapping", "waiting", "short", "unresolved"):
         return reason
     return reason if (reason, verdict) in (("standby", "up"), ("new", "undecided")) else verdict
 

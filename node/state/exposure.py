@@ -92,6 +92,8 @@ def may_be_withdrawn(state: State, address: str) -> bool:
         rrset = None if zone is None else zone.get(fqdn, type_)
         if rrset is not None and rrset.is_served and wanted in rrset.rdatas:
             return False
+        if stored.class_addresses and (type_, wanted) in servers_outside_zone(state, stored):
+            return False
     return is_known or any(
         row.server == wanted or (row.type == ANY and has_server(row, wanted))
         for _, row in iter_former_records(state)

@@ -21,7 +21,8 @@ from msgspec.structs import replace
 from node.health.selection import SERVICE_TYPES, record_of
 from node.health.service import HostName, RecordValue
 from node.state.publishers import find_publisher, iter_publishers, mirrored_names, record_values
-from node.state.state import FormerRecord, FormerRecords, Publisher, ServiceState, State
+from node.state.state import AliasState, FormerRecord, FormerRecords, Publisher, ServiceState, State
+from node.state.tree import find_class_addresses
 from node.state.zone_queries import has_begun_signing
 from node.util.times import is_in_future
 from node.zone.address_hints import SVCB_TYPES, iter_literal_hints
@@ -93,8 +94,8 @@ def servers_in(rrset: RRset) -> Collection[bytes]:
 def servers_outside_zone(state: State, publisher: Publisher) -> list[tuple[int, bytes]]:
     """Return ``(type, server)`` for each answer of a service or ALIAS that is not stored in our zones.
 
-    These are CNAME targets that are chosen for each query, and records that only a push target has. Host names
-    whose addresses are published have the type ALIAS.
+    These are CNAME targets that are chosen for each query, the addresses of servers for classes, and records that only
+    a push target has. Host names whose addresses are published have the type ALIAS.
     """
     values: Iterable[RecordValue] = () if publisher.zone in state.zones else record_values(publisher)
     if publisher.definition.answer == "cname":
@@ -102,7 +103,19 @@ def servers_outside_zone(state: State, publisher: Publisher) -> list[tuple[int, 
             values = map(HostName, publisher.published)
         return list(map(record_of, values))
     hosts = [(ALIAS, record_of(HostName(key))[1]) for key in publisher.published if key in publisher.hosts]
-    return [*map(record_of, values), *hosts]
+    return [*map(record_of, values), *map(record_of, _list_class_addresses(state, publisher)), *hosts]
+
+
+def _list_class_addresses(state: State, publisher: Publisher) -> list[str]:
+    """Return the addresses that classes get in place of the published ones."""
+    by_server = (
+        find_class_addresses(state, publisher) if state.classes and publisher.zone in state.zones else {}
+    )
+    if not by_server:
+        return []
+    try_charge(len(by_server))
+    published = set(record_values(publisher))
+    return [address for (_, server), address in by_server.items() if server in published]
 
 
 def with_former_records(
@@ -295,7 +308,7 @@ def _iter_losses_outside_zones(
                 yield new.zone, loss
 
         # Skip new publishers, and those with only plain addresses in one of our zones: ``_zone_losses`` finds these.
-        if old is None or (not old.hosts and old.zone in before.zones and old.definition.answer != "cname"):
+        if old is None or (old.zone in before.zones and _has_only_plain_addresses(before, old)):
             continue
         servers = set(servers_outside_zone(before, old))
         if new is not None and new.ttl >= old.ttl:
@@ -303,6 +316,12 @@ def _iter_losses_outside_zones(
         yield from ((old.zone, (fqdn, type_, server, old.ttl)) for type_, server in servers)
         if before.class_rrsets:
             yield from ((old.zone, loss) for loss in _iter_inherited_losses(before, after, old, new))
+
+
+def _has_only_plain_addresses(state: State, publisher: Publisher) -> bool:
+    if isinstance(publisher, AliasState) or publisher.hosts or publisher.service.answer == "cname":
+        return False
+    return not (state.classes and publisher.class_addresses)
 
 
 def with_rows(former: FormerRecords, apex: Name, losses: list[_Loss], index: int, at_ms: int) -> FormerRecords:

@@ -303,8 +303,11 @@ class Observer:
         if name not in world.pools:
             return False
         pool = world.pools[name]
-        is_mirror = not pool.is_checked and len(pool.keys) == 1 and self._may_vary(world.follow(pool.keys[0]))
-        return is_mirror or (pool.service.prefer, pool.service.selection) != ("none", "all")
+        inner = (world.follow(key) for key in (*pool.keys, *pool.service.fallback_keys))
+        return any(map(self._may_vary, inner)) or (pool.service.prefer, pool.service.selection) != (
+            "none",
+            "all",
+        )
 
     def _check_explanation(self, resolver: Resolver, name: str, type_: str) -> None:
         responses, explained = self._nodes.explain(resolver, name, type_)

@@ -737,6 +737,14 @@ class Oracle:
         records = self._answers[resolver][name]
         target = world.follow(alias.target)
         followed = self.resolve(alias.target)
+        # A service that answers with a CNAME passes on the choice of the pool that the zone's CNAME leads to.
+        while (
+            target in world.pools and world.pools[target].service.answer == "cname" and self.published(target)
+        ):
+            (inner,) = map(world.follow, self.published(target))
+            if not world.is_publisher(inner):
+                break
+            target = inner
         if target in world.aliases or (target in world.pools and world.pools[target].service.answer != "cname"):
             followed = {record.value: record.ttl for record in self._answers[resolver][target]}
         elif not followed:

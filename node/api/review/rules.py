@@ -8,6 +8,7 @@ from node.api.review import (
     check_secrets,
     default_servers,
     effects,
+    fixed_records,
     hidden_names,
     internal_zones,
     lost_names,
@@ -17,6 +18,7 @@ from node.api.review import (
     no_undo,
     other_cluster,
     other_servers,
+    pools,
     pruning,
     queued_signing,
     receivers,
@@ -29,7 +31,7 @@ from node.api.review import (
 )
 from node.api.review.outcome import Advice, Intent, Outcome
 from node.api_types.plans import FAILBACK_SKIPPED, WriteFinding, harms_of
-from node.zone.rrset import ANY, DNAME, DNSKEY, DS, NS, TXT
+from node.zone.rrset import ALIAS, ANY, DNAME, DNSKEY, DS, NS, TXT
 
 
 class ReviewRule(NamedTuple):
@@ -105,6 +107,13 @@ RULES = (
         internal_zones.creates_first_private_zone,
         stops_any_new_zone=True,
     ),
+    ReviewRule(
+        "class_without_failover",
+        fixed_records.iter_covered_record_warnings,
+        fixed_records.covers_fixed_records,
+        is_for_records=True,
+        record_types=frozenset((ALIAS,)),
+    ),
     ReviewRule("secret_in_check", check_secrets.iter_secret_warnings, check_secrets.adds_secret),
     ReviewRule(
         "mail_policy_doubled",
@@ -131,6 +140,9 @@ RULES = (
     ReviewRule("receiver_filter", receivers.iter_receiver_warnings),
     ReviewRule("record_adjusted", records.iter_adjustment_warnings, is_for_records=True),
     ReviewRule("service_note", services.iter_service_warnings),
+    ReviewRule("class_record_fixed", fixed_records.iter_fixed_record_warnings),
+    ReviewRule("pool_load_shifted", pools.iter_shifted_load_warnings),
+    ReviewRule("pool_unmarked", pools.iter_mark_suggestions),
     ReviewRule("drill", services.iter_drill_warnings),
     ReviewRule("probe_load", services.iter_load_warnings),
     ReviewRule("replacing", services.iter_replacement_warnings),

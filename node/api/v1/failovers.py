@@ -10,7 +10,7 @@ from node.api.http.problem_details import Problem
 from node.api.http.request_body import read_model
 from node.api.http.routes import ALLOW_EMPTY, Route
 from node.api.v1.overrides import FORCES, propose_overrides, select_forced
-from node.api.v1.selectors import Selector
+from node.api.v1.selectors import Selector, find_failover_targets
 from node.api.v1.services import find_service
 from node.api.v1.timed_bodies import TimedBody
 from node.api_types.overrides import (
@@ -21,7 +21,6 @@ from node.state.changes.earlier_overrides import (
     describe_override,
     label_endpoint,
 )
-from node.state.endpoint_patterns import matching_keys
 from node.state.endpoints import (
     effective_overrides,
     endpoint_names,
@@ -29,7 +28,7 @@ from node.state.endpoints import (
 from node.state.event_values import format_some
 from node.state.model.command import BatchCommand, Step
 from node.state.model.command_types import ClearOverrides, EndpointKey, SetOverrides
-from node.state.state import EndpointState, ServiceState
+from node.state.state import EndpointState, ServiceState, State
 from node.util import format_rules
 from node.util.selectors import selects_endpoints
 from node.util.shell import quote_word
@@ -60,7 +59,7 @@ def put_failover(context: ApiContext, request: Request) -> Proposal:
     drained = {key for key, override in effective_overrides(stored).items() if override.kind == "drain"}
 
     # A drained server may be switched off, so its drain ends only if it is named, and there is no other target.
-    matching = _find_failover_targets(stored, rows, body.to)
+    matching = _require_targets(context.state(), stored, rows, body.to)
     if matching <= drained and selects_endpoints(body.to):
         first = EndpointKey(service.fqdn, min(matching))
         detail = f"{label_endpoint(first)} is {describe_override(effective_overrides(stored)[first.address])}"
@@ -99,9 +98,11 @@ def put_failover(context: ApiContext, request: Request) -> Proposal:
     return propose_overrides(context, command, (*chosen_keys, *others))
 
 
-def _find_failover_targets(stored: ServiceState, rows: dict[str, EndpointState], pattern: str) -> set[str]:
+def _require_targets(
+    state: State, stored: ServiceState, rows: dict[str, EndpointState], pattern: str
+) -> set[str]:
     """Return the keys of the rows that match. Raises ``Problem`` if there are none."""
-    if matching := rows.keys() & matching_keys(stored, pattern):
+    if matching := rows.keys() & find_failover_targets(state, stored, pattern):
         return matching
 
     service = stored.service

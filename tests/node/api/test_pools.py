@@ -1,0 +1,179 @@
+"""Pools, and the addresses of classes, in the API: sites, warnings, harms and previews."""
+
+from typing import Any
+
+import httpx
+import pytest
+
+from node.api.v1.zone_files import finding_rows
+from node.zone.name import from_text
+from tests.support.api.fake_cluster import ZONE, Api
+from tests.support.api.findings import ACCEPT, harms_of, warnings_of
+
+EU = "eu.example.org"
+US = "us.example.org"
+APP = "app.example.org"
+SERVERS = {EU: ("192.0.2.1", "192.0.2.2"), US: ("192.0.2.3", "192.0.2.4")}
+
+
+def put_service(api: Api, name: str, query: str = "", **keys: Any) -> httpx.Response:
+    return api.put(f"/v1/services/{name}{query}", json=keys)
+
+
+def put_pool(api: Api, name: str, query: str = "", **keys: Any) -> httpx.Response:
+    endpoints = [{"address": address, "site": name[:2]} for address in SERVERS[name]]
+    return put_service(api, name, query, **({"healthcheck": "{}:80", "endpoints": endpoints} | keys))
+
+
+def put_outer(api: Api, **keys: Any) -> httpx.Response:
+    return put_service(api, APP, healthcheck="none", endpoints=[EU, US], **keys)
+
+
+def published(api: Api, name: str) -> tuple[str, ...]:
+    return api.cluster.state.services[from_text(name)].published
+
+
+def said(response: httpx.Response) -> str:
+    return "\n".join(warnings_of(response))
+
+
+@pytest.fixture(name="api")
+def _with_pools(api: Api) -> Api:
+    for name, addresses in SERVERS.items():
+        put_pool(api, name).raise_for_status()
+        for address in addresses:
+            api.cluster.vote(address, True, fqdn=from_text(name))
+    api.put("/v1/classes/office", json={"networks": ["10.0.0.0/8"], "sites": ["us"]}).raise_for_status()
+    return api
+
+
+# --- sites ----------------------------------------------------------------------------------------
+
+
+def test_a_failover_finds_a_pool_at_the_site_of_its_servers(api: Api) -> None:
+    put_outer(api, mode="active-standby").raise_for_status()
+    body = {"services": ["*.example.org"], "action": "start", "to": "site:us"}
+    api.call("POST", "/v1/failovers", json=body).raise_for_status()
+    assert published(api, APP) == (US, *SERVERS[US])
+
+
+def test_a_pool_at_two_sites_is_at_neither(api: Api) -> None:
+    put_outer(api, mode="active-standby").raise_for_status()
+    api.put(f"/v1/services/{US}/endpoints/192.0.2.5", json={"site": "asia"}).raise_for_status()
+    assert api.put(f"/v1/services/{APP}/failover", json={"to": "site:us"}).status_code == 404
+
+
+def test_a_preference_has_an_effect_with_the_sites_of_pools(api: Api) -> None:
+    assert "no effect" not in said(put_outer(api, prefer="nearest"))
+
+
+# --- advice ---------------------------------------------------------------------------------------
+
+
+def test_a_new_outer_service_suggests_the_mark_once(api: Api) -> None:
+    put_pool(api, EU, pool=True).raise_for_status()
+    assert f"qdns service set {US} --pool" in said(put_outer(api))
+    assert "--pool" not in said(put_outer(api, ttl=30))
+
+
+def test_a_second_name_suggests_no_mark(api: Api) -> None:
+    assert "--pool" not in said(put_service(api, APP, healthcheck="none", endpoints=[EU]))
+
+
+def test_weights_in_one_of_two_active_pools_get_a_warning(api: Api) -> None:
+    put_outer(api).raise_for_status()
+    assert f"qdns service set {APP} --selection weighted" in said(put_pool(api, EU, selection="weighted"))
+    assert "--selection" not in said(put_pool(api, EU, selection="sticky"))
+    assert "--selection" not in said(put_pool(api, US, selection="weighted"))
+
+
+@pytest.mark.parametrize("keys", [{"mode": "active-standby"}, {"selection": "weighted"}])
+def test_weights_in_a_pool_that_answers_alone_get_no_warning(api: Api, keys: dict[str, str]) -> None:
+    put_outer(api, **keys).raise_for_status()
+    assert "--selection" not in said(put_pool(api, EU, selection="weighted"))
+
+
+def test_the_refusal_of_weights_above_standbys_points_to_the_pool(api: Api) -> None:
+    response = put_outer(api, mode="active-standby", selection="weighted")
+    assert "set selection and the weights in that pool" in response.text
+
+
+def test_the_zone_check_warns_of_a_cname_to_a_pool_that_nobody_visits(api: Api) -> None:
+    def list_warned() -> list[str]:
+        state = api.cluster.state
+        return [row.name for row in finding_rows(state, state.zones[ZONE]) if "--no-pool" in row.text]
+
+    for label in ("direct", "region"):
+        path = f"/v1/zones/example.org/rrsets/{label}.example.org/CNAME"
+        api.put(path, json={"rdatas": [f"{EU}."]}).raise_for_status()
+    put_service(api, APP, healthcheck="none", endpoints=["region.example.org", US]).raise_for_status()
+    assert list_warned() == []
+    put_pool(api, EU, pool=True).raise_for_status()
+    assert list_warned() == ["direct.example.org"]
+
+
+# --- fixed records of a class ---------------------------------------------------------------------
+
+
+def put_fixed(api: Api, name: str) -> httpx.Response:
+    return api.put(f"/v1/zones/example.org/rrsets/{name}/A/for/office", json={"rdatas": ["10.0.0.1"]})
+
+
+def test_a_service_over_the_fixed_records_of_a_class_is_a_harm(api: Api) -> None:
+    assert warnings_of(put_fixed(api, APP)) == []
+    response = put_outer(api)
+    assert harms_of(response) == ["class_without_failover"]
+    assert "--class-address office=ADDRESS" in response.json()["detail"]
+
+    put_service(api, APP, ACCEPT, healthcheck="none", endpoints=[EU, US]).raise_for_status()
+    assert put_outer(api, ttl=30).is_success
+
+
+@pytest.mark.parametrize(("target", "harms"), [(EU, ["class_without_failover"]), ("host.example.org", [])])
+def test_an_alias_over_them_is_a_harm_if_it_leads_to_a_service(api: Api, target: str, harms: list[str]) -> None:
+    rrsets = "/v1/zones/example.org/rrsets"
+    api.put(f"{rrsets}/host.example.org/A", json={"rdatas": ["192.0.2.9"]}).raise_for_status()
+    put_fixed(api, APP).raise_for_status()
+    assert harms_of(api.put(f"{rrsets}/{APP}/ALIAS", json={"rdatas": [f"{target}."]})) == harms
+
+
+def test_a_fixed_record_at_a_service_gets_a_warning(api: Api) -> None:
+    assert f"the class office gets its fixed {EU} A, also when that server is down" in said(put_fixed(api, EU))
+
+
+# --- previews and undo ----------------------------------------------------------------------------
+
+
+def preview(response: httpx.Response) -> dict[tuple[str, str], list[str]]:
+    return {
+        (row["name"], row["clients"]): row["after"] for row in response.raise_for_status().json()["answers"]
+    }
+
+
+def test_a_preview_shows_the_addresses_of_a_class_in_all_names(api: Api) -> None:
+    put_outer(api, mode="active-standby").raise_for_status()
+    body = {"site": "eu", "class_addresses": ["office=10.0.0.1"]}
+    response = api.put(f"/v1/services/{EU}/endpoints/192.0.2.1?dry_run=true", json=body)
+    own = ["10.0.0.1", "192.0.2.2"]
+    assert preview(response) == {(EU, "class office"): own, (APP, "class office"): own}
+
+
+def test_a_preview_shows_the_nearest_pool_of_a_class(api: Api) -> None:
+    put_outer(api).raise_for_status()
+    keys = {"healthcheck": "none", "endpoints": [EU, US], "prefer": "nearest"}
+    assert preview(put_service(api, APP, "?dry_run=true", **keys)) == {(APP, "class office"): list(SERVERS[US])}
+
+
+def test_a_class_and_its_addresses_are_undone_and_redone_together(api: Api) -> None:
+    endpoint = {"class_addresses": ["lab=10.0.0.1"]}
+    operations = [
+        {"method": "PUT", "path": "/v1/classes/lab", "body": {"networks": ["172.16.0.0/12"]}},
+        {"method": "PUT", "path": f"/v1/services/{EU}/endpoints/192.0.2.1", "body": endpoint},
+    ]
+    response = api.call("POST", "/v1/batch", json={"operations": operations})
+    for has_class in (False, True):
+        index = response.raise_for_status().json()["index"]
+        response = api.call("POST", f"/v1/audit/{index}/undo", json={})
+        assert response.is_success, response.text
+        assert ("lab" in api.cluster.state.classes) == has_class
+        assert bool(api.cluster.state.services[from_text(EU)].class_addresses) == has_class

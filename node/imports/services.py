@@ -23,6 +23,7 @@ from node.state.model.class_types import ClientClass
 from node.state.model.command import PutService, Step
 from node.state.service_input import read_service_table, require_effective_settings
 from node.state.state import ServiceState, State
+from node.util import format_rules
 from node.util.cancellation import raise_if_cancelled, until_cancelled
 from node.util.decoded_data import InvalidData, read_decoded
 from node.util.shell import quote_word
@@ -84,7 +85,9 @@ class ServicePlanner:
                 replace(endpoint, tags=tuple(dict.fromkeys((*endpoint.tags, MARK))))
                 for endpoint in service.endpoints
             )
-            services[service.fqdn] = replace(service, endpoints=endpoints)
+            # The mark changes no answer, so it must not stop an import during an upgrade.
+            is_pool = service.pool and format_rules.sees_through_pools(self._state.format)
+            services[service.fqdn] = replace(service, endpoints=endpoints, pool=is_pool)
         return services
 
     def find_obsolete(self, apex: Name, wanted: Mapping[Name, Service]) -> set[Name]:

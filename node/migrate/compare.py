@@ -34,6 +34,7 @@ from node.cli.terminal import Terminal, columns_of
 from node.cli.times import grouped
 from node.cli.zone_files import ZONE_FILE_TYPE
 from node.dns_client import BadResponse, build_query, exchange_udp, rcode_to_text, read_response
+from node.health.hosts import LEVELS_MAX
 from node.migrate.sources.transfer import Address, iter_transfer, read_address, transfer_error
 from node.util.progress import show_progress
 from node.util.text import and_more, pluralize
@@ -246,11 +247,20 @@ def _type(text: str) -> int:
 
 def _read_variations(session: Session) -> Variations:
     variations = {}
+    pools = {}
     for row in session.client.read_items(ServiceRow, "/v1/services"):
         definition = decode(ServiceKeys, row.definition)
         types = (CNAME,) if definition.answer == "cname" else (A, AAAA)
         variation = _Variation(definition.selection == "weighted", types, definition.ttl_min)
-        variations[dns.name.from_text(row.fqdn)] = variation
+        name = dns.name.from_text(row.fqdn)
+        variations[name] = variation
+        if row.hosts and definition.answer != "cname":
+            pools[name] = [dns.name.from_text(host.name) for host in row.hosts]
+
+    for _ in range(LEVELS_MAX):  # the weights of a pool also vary the answers of the services above it
+        for name, hosts in pools.items():
+            if any(variations.get(host, _FIXED).is_weighted for host in hosts):
+                variations[name] = replace(variations[name], is_weighted=True)
     return variations
 
 

@@ -15,11 +15,13 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Identity
 from node.api.http.problem_details import Problem
 from node.api_types.writes import MissingAddresses
+from node.cluster.private_addresses import describe_cures, discards_private, find_private
 from node.health.service import Alias, Service, host_names
 from node.probe.hosts.host_lookups import NO_PERMITTED_ADDRESS, HostLookup, HostResult
 from node.state.apply.aliases import LIMITED_ALIASES_MAX, iter_written_aliases, read_alias
 from node.state.host_targets import find_target, names_to_look_up
-from node.state.model.command import BatchCommand, Command, PutEndpoint, PutService, RecordsCommand
+from node.state.machine import apply_entry
+from node.state.model.command import BatchCommand, Command, Entry, PutEndpoint, PutService, RecordsCommand
 from node.state.model.token_scopes import whole_zones
 from node.state.publishers import find_publisher, published_addresses
 from node.state.state import State
@@ -48,11 +50,12 @@ class _NewNames(NamedTuple):
 
 
 async def add_first_addresses(
-    context: ApiContext, identity: Identity, command: Command
+    context: ApiContext, identity: Identity, command: Command, *, brings_data_back: bool = False
 ) -> tuple[Command, list[MissingAddresses]]:
     """Return the command with the addresses of its new host names, and the names that lack some.
 
-    Raises ``Problem`` for a loop, for too many ALIAS records, and if a name that has addresses now would lose them.
+    Raises ``Problem`` for a loop, for too many ALIAS records, if a name that has addresses now would lose them, and if
+    a public zone would get only private ones. An undo or a restore (``brings_data_back``) keeps those.
     """
     steps = list(command.steps) if isinstance(command, BatchCommand) else [command]
     state = context.state().whole
@@ -73,9 +76,17 @@ async def add_first_addresses(
     missing: list[MissingAddresses] = []
     refusals = []
     first: dict[int, dict[str, HostResult]] = {}
+    zones_after = state
+    if any(map(_has_private, lookups.values())):  # that is rare, and the trial is not free
+        zones_after = await asyncio.to_thread(_with_zones_after, context, state, command)
     for change in changes:
         is_limited = identity.is_limited or change.is_limited
         results = _derive_results(context, change, lookups, is_limited=is_limited)
+        for name, public in _find_public_results(zones_after, change.definition, results).items():
+            if not public.private_address:
+                results[name] = public
+            elif not brings_data_back:
+                refusals.append(_refuse_private(state, change.definition, name, public.private_address))
         first.setdefault(change.position, {}).update(
             (name, result) for name, result in results.items() if result.addresses
         )
@@ -95,6 +106,37 @@ async def add_first_addresses(
         ttls = tuple((name, result.ttl) for name, result in results.items() if result.ttl is not None)
         steps[position] = replace(steps[position], first_addresses=addresses, first_ttls=ttls)
     return replace(command, steps=tuple(steps)) if isinstance(command, BatchCommand) else steps[0], missing
+
+
+def _has_private(lookup: HostLookup) -> bool:
+    return any(find_private(family.addresses) for family in lookup.families.values())
+
+
+def _find_public_results(
+    state: State, definition: Service | Alias, results: Mapping[str, HostResult]
+) -> dict[str, HostResult]:
+    """Return those results that have private addresses which the zone must not get, each without them."""
+    return {
+        name: result.without_private()
+        for name, result in results.items()
+        if find_private(result.addresses or ()) and discards_private(state, definition, name)
+    }
+
+
+def _with_zones_after(context: ApiContext, state: State, command: Command) -> State:
+    """Return the State with the zones that a command leaves: it may create one, or allow private addresses."""
+    entry = Entry(command, context.cluster.now_ms(), allow_empty=True)
+    after = apply_entry(state, state.index + 1, entry, context.cluster.keyring).state
+    return replace(state, zones=after.zones, zone_metadata=after.zone_metadata)
+
+
+def _refuse_private(state: State, definition: Service | Alias, name: str, address: str) -> Problem:
+    detail = (
+        f"{format_name(definition.fqdn)} cannot point to {name}: the resolvers of the nodes give it "
+        f"the private address {address}, which visitors from the Internet cannot reach"
+    )
+    verb = "set" if definition.zone in state.zones else "create"
+    return Problem("conflict", detail, describe_cures(definition.zone, verb=verb))
 
 
 def _require_few_aliases(state: State, steps: list[Command]) -> None:

@@ -147,5 +147,6 @@ def _save_settings(context: ApiContext, request: Request, zone: Zone) -> Proposa
         seconds = read_seconds(sent, key)
         body[key] = getattr(row, key) if seconds is None else seconds
     body |= {key: sent[key] for key in ("contact", "serial_policy") if sent.get(key)}
+    body["allow_private"] = "allow_private" in sent
     proposal = replace(call_api(put_zone, context, request, {"zone": row.zone}, body), can_replan=True)
     return redirect_after(proposal, f"{zone_path(zone.name)}/settings", "Settings saved.")

@@ -13,6 +13,11 @@ from node.zone.zone import Zone
 
 DEFAULT_TTL_KEY = "default_ttl"
 """The key of a zone's default TTL in its metadata. Without it, the default is the TTL of the SOA."""
+ALLOW_PRIVATE_KEY = "allow_private"
+"""The key in the metadata of a zone that may publish private addresses from lookups."""
+SETTING_LABELS = {DEFAULT_TTL_KEY: "default TTL", ALLOW_PRIVATE_KEY: "allow_private"}
+"""The keys of a zone's metadata that are settings, each with its name for people."""
+_ALLOWED = ("true",)
 
 
 def default_ttl(state: State, zone: Name) -> int:
@@ -35,6 +40,18 @@ def set_default_ttl(state: State, zone: Name, ttl: int, soa: RRset | None) -> Se
     if not format_rules.keeps_ttl_of_soa(state.format) or ttl == _default_beside(state, zone, soa):
         return None
     return SetZoneMetadata(zone, ((DEFAULT_TTL_KEY, (str(ttl),)),))
+
+
+def allows_private(state: State, zone: Name) -> bool:
+    """Return whether a zone has the setting ``allow_private``; see ``node.cluster.private_addresses``."""
+    return (ALLOW_PRIVATE_KEY, _ALLOWED) in state.zone_metadata.get(zone, ())
+
+
+def set_allow_private(state: State, zone: Name, *, is_allowed: bool) -> SetZoneMetadata | None:
+    """Return the step that gives a zone this setting; None if it needs none."""
+    if is_allowed == allows_private(state, zone):
+        return None
+    return SetZoneMetadata(zone, ((ALLOW_PRIVATE_KEY, _ALLOWED if is_allowed else ()),))
 
 
 def present_settings(state: State, zone: Zone) -> ZoneSettings:

@@ -28,7 +28,7 @@ from node.state.model.class_types import ChangeClassRRset
 from node.state.model.command import ChangeZone, PutZone, Step
 from node.state.model.command_types import AddRdatas, PutRRset, RemoveRdatas
 from node.state.state import State
-from node.state.zone_defaults import present_settings, settings_index
+from node.state.zone_defaults import allows_private, present_settings, settings_index
 from node.zone.name import BadName, Name, format_name, from_text, is_full_name, to_text
 from node.zone.octal_escapes import refuse_octal_escapes
 from node.zone.rrset import RDATAS_MAX, RRset
@@ -209,7 +209,8 @@ def patch_zones(context: ApiContext, request: Request) -> Reply:
         )
         (step,) = write.plan(format_name(apex), operation)
         assert isinstance(step, PutZone)
-        is_same = step.settings == present and step.serial_policy is None
+        keeps_private = step.allow_private in (None, allows_private(state, apex))
+        is_same = step.settings == present and step.serial_policy is None and keeps_private
         return (() if is_same else (step,)), present
 
     write.add_zones(select_zones(state, body.zones), plan_zone)

@@ -85,6 +85,10 @@ class ZoneSettingsBody(Body):
         Literal["increment", "unixtime", "date", "keep"] | None,
         Meta(description="how serials are chosen; omitted: unchanged"),
     ] = None
+    allow_private: Annotated[
+        bool | None,
+        Meta(description="publish private addresses that the nodes look up for host names; omitted: unchanged"),
+    ] = None
 
 
 class ZoneBody(ZoneSettingsBody):

@@ -10,7 +10,7 @@ from node.state.apply.secondary_zones import expiry_ms
 from node.state.model.command import ZoneSettings
 from node.state.state import State
 from node.state.texts.problems import describe_transfer_problem
-from node.state.zone_defaults import present_settings, settings_index
+from node.state.zone_defaults import allows_private, present_settings, settings_index
 from node.state.zone_queries import count_rrsets, is_catalog, is_served
 from node.zone.name import Name, format_name, to_text
 from node.zone.zone import Zone
@@ -28,6 +28,7 @@ def zone_row(state: State, zone: Zone) -> ZoneRow:
         is_served=is_served(state, zone.name),
         index=settings_index(state, zone),
         serial_policy=state.serial_policies.get(zone.name, "increment"),
+        allow_private=allows_private(state, zone.name),
         kind="catalog" if is_catalog(state, zone.name) else kind,
         source=source,
         catalog=format_name(catalog.name) if catalog else None,

@@ -2,18 +2,20 @@
 
 Only voters look up names. The addresses for each publisher (a service or an ALIAS) are derived from the answers
 on demand. A publisher of a limited client gets only the addresses that the client may reach. A publisher gets
-no addresses from a name that leads back to itself.
+no addresses from a name that leads back to itself, and one in a public zone gets no private addresses.
 """
 
 import asyncio
+import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from itertools import islice
+from itertools import filterfalse, islice
 from typing import Literal, NamedTuple
 
 import structlog
 
+from node.cluster.private_addresses import describe_cures, discards_private, find_private, is_private
 from node.health.hosts import RECORD_TYPES, Family, HostState, in_family, limit_addresses, lowest_ttl
 from node.health.terms import is_ipv6
 from node.probe.hosts.lookup_turns import LookupTurns
@@ -69,11 +71,26 @@ class HostResult(NamedTuple):
     """The TTL of the addresses in seconds, as ``TtlEstimate`` finds it."""
     nat64_addresses: tuple[str, ...] = ()
     """Addresses that a resolver with DNS64 has made up. They work only in this network, so they are never reported."""
+    private_address: str = ""
+    """After ``without_private``: a private address, if the ``error`` is that the name has no other to use."""
 
     @property
     def reachable_addresses(self) -> tuple[str, ...]:
         """The addresses at which this node probes the target of a CNAME. A node without IPv4 needs NAT64 for that."""
         return (*(self.addresses or ()), *self.nat64_addresses)
+
+    def without_private(self) -> "HostResult":
+        """Return the result for a public zone.
+
+        With only private addresses, this node's resolver says nothing about the name, as with link-local ones. So the
+        other voters decide, or the former addresses stay. Public IPv6 is no substitute: many visitors lack it.
+        """
+        addresses = self.addresses or ()
+        deciding = in_family(addresses, "ipv4") or addresses
+        if deciding and all(map(is_private, deciding)):
+            error = f"it has only private addresses, such as {deciding[0]}"
+            return HostResult(None, error=error, failing_s=math.inf, private_address=deciding[0])
+        return self._replace(addresses=self.addresses and tuple(filterfalse(is_private, addresses)))
 
 
 class _Outage(NamedTuple):
@@ -194,6 +211,10 @@ class HostLookups:
         """The keys of ``_hosts`` that each publisher uses."""
         self._failing: dict[str, None] = {}
         """Names whose last two lookups failed; a single failure is no problem of the node."""
+        self._discarded: dict[tuple[Name, str], str] = {}
+        """By publisher and name: a private address that leaves this node without a result."""
+        self._metadata: object = None
+        """The ``State.zone_metadata`` at the last review."""
         self._turns: dict[tuple[_Queue, bool], LookupTurns] = defaultdict(lambda: LookupTurns(LOOKUPS_MAX))
         """By queue, and by whether only limited clients use the names."""
 
@@ -209,6 +230,7 @@ class HostLookups:
             task.cancel()
         await asyncio.gather(*self._tasks.values(), return_exceptions=True)
         faults.end("lookup_failed")
+        faults.end("lookup_private")
 
     def refresh(self, fqdns: Iterable[Name] | None = None) -> None:
         """Start and end the lookups for these publishers, or for all."""
@@ -233,6 +255,8 @@ class HostLookups:
     def review(self) -> None:
         """Follow a change of this node's role, and report failing lookups. Call it about once a second."""
         self.refresh(())
+        self._follow_zone_settings()
+        self._report_discarded()
         first = next(iter(self._failing), None)
         if first is None:
             faults.end("lookup_failed")
@@ -240,6 +264,25 @@ class HostLookups:
         more = and_more(len(self._failing) - 1)
         text = f"it cannot look up {first}{more} ({self._hosts[first].error}); check the name and [checks] resolvers"
         faults.begin(Fault("lookup_failed", "warning", text))
+
+    def _follow_zone_settings(self) -> None:
+        """Let a zone that now allows private addresses get them without waiting for the next lookup."""
+        metadata = self._state().zone_metadata
+        if metadata is not self._metadata:
+            self._metadata = metadata
+            self._on_result([fqdn for fqdn, _ in self._discarded])
+
+    def _report_discarded(self) -> None:
+        if not self._discarded:
+            faults.end("lookup_private")
+            return
+        (fqdn, name), address = next(iter(self._discarded.items()))
+        more = and_more(len(self._discarded) - 1)
+        text = (
+            f"its resolvers give the private address {address} for {name}{more}, "
+            f"which {format_name(fqdn)} does not publish; {describe_cures(self._hosts[name].publishers[fqdn])}"
+        )
+        faults.begin(Fault("lookup_private", "warning", text))
 
     def result(self, fqdn: Name, stored: HostState) -> HostResult:
         """Return what this node has found for a host name of a publisher."""
@@ -262,7 +305,14 @@ class HostLookups:
             sources=stored.sources,
         )
         if result.error and not result.addresses and _hides_failures(stored):
-            return HostResult((), result.problem)
+            result = HostResult((), result.problem)
+        has_private = find_private(result.addresses or ()) is not None
+        if has_private and publisher and discards_private(self._state(), publisher.definition, stored.lookup):
+            result = result.without_private()
+        if result.private_address and fqdn in host.publishers:
+            self._discarded[fqdn, stored.lookup] = result.private_address
+        else:
+            self._discarded.pop((fqdn, stored.lookup), None)
         return result
 
     # --- schedule ----------------------------------------------------------------------------------
@@ -281,6 +331,7 @@ class HostLookups:
 
     def _remove(self, name: str, fqdn: Name) -> None:
         del self._hosts[name].publishers[fqdn]
+        self._discarded.pop((fqdn, name), None)
         if not self._hosts[name].publishers:
             del self._hosts[name]
             self._failing.pop(name, None)

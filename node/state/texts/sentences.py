@@ -24,6 +24,7 @@ from node.state.texts.events import (
     with_subject,
 )
 from node.state.texts.titles import find_service
+from node.state.zone_defaults import SETTING_LABELS
 from node.util.text import pluralize
 from node.zone.name import Name, format_name
 from node.zone.rrset import RRset, split_records, type_to_text
@@ -58,6 +59,11 @@ def _import(values: Values) -> str:
     return f"{values['actor']} imported {values['name'] if count == 1 else pluralize(count, 'zone')}"
 
 
+def _metadata_changed(values: Values) -> str:
+    what = "settings" if values.get("keys") in SETTING_LABELS else "metadata"
+    return fill(f"{{actor}} changed the {what} of {{name}}", values)
+
+
 def _setting(values: Values) -> str:
     verb = "removed" if values.get("change") == "removed" else "changed"
     return f"{values['actor']} {verb} the {KINDS[values['name']].noun}"
@@ -87,7 +93,7 @@ _SENTENCES: dict[str, Template] = {
     "notification.failed": "A notification to {name} failed: {text}",
     "zone.imported": _import,
     "zone.changed": "{actor} changed {name}",
-    "zone.metadata_changed": "{actor} changed the metadata of {name}",
+    "zone.metadata_changed": _metadata_changed,
     "zone.serial_policy_changed": "{actor} changed the serial policy of {name}",
     "zone.primaries_changed": "{actor} set the primaries of {name} to {text}",
     "class.records_changed": "{actor} changed the {type} records of {name} for the class {client_class}",

@@ -1,8 +1,9 @@
-"""The zone check warns of private addresses that a public zone gets from the resolvers of the nodes."""
+"""The zone check and the status warn of private addresses that a public zone gets from the resolvers of the nodes."""
 
 import pytest
 
 from node.api.v1.zone_files import finding_rows
+from node.monitoring.private_lookups import find_private_lookup_problems
 from node.state.model.command import PutZone, ZoneSettings
 from node.state.state import State, ZoneView
 from node.state.zone_view import update_view
@@ -84,3 +85,21 @@ def test_client_of_the_zone_does_not_learn_where_a_hidden_cname_leads(hosts: Hos
     view = update_view(ZoneView(readable=frozenset({SHOP})), hosts.state)
     assert warned(view) == [("shop.zz", "ALIAS")]
     assert LB not in str(finding_rows(view, view.zones[SHOP]))
+
+
+def test_status_has_one_warning_for_each_zone(hosts: HostCluster) -> None:
+    for name in ("shop.zz", "www.shop.zz"):
+        hosts.do(alias(name, LB))
+        hosts.agree(name, PRIVATE)
+    (problem,) = find_private_lookup_problems(hosts.state)
+    assert (problem.code, problem.severity, problem.subject) == ("private_address", "warning", "shop.zz")
+    assert "shop.zz and 1 more: " in problem.text
+    assert problem.text.endswith("qdns zone set shop.zz --allow-private")
+
+
+def test_setting_ends_the_warnings(hosts: HostCluster) -> None:
+    hosts.do(alias("shop.zz", LB))
+    hosts.agree("shop.zz", PRIVATE)
+    hosts.do(PutZone(SHOP, SETTINGS, allow_private=True))
+    assert warned(hosts.state) == []
+    assert list(find_private_lookup_problems(hosts.state)) == []

@@ -414,7 +414,7 @@ def test_flapping_host_name_with_heartbeats_keeps_its_hold(api: Api) -> None:
 def test_hold_of_an_unresolved_host_name_is_kept_or_reported(
     api: Api, monkeypatch: pytest.MonkeyPatch, settings: dict[str, Any], is_lost: bool
 ) -> None:
-    async def find_nothing(_context: object, _identity: object, command: Any) -> Any:
+    async def find_nothing(_context: object, _identity: object, command: Any, **_options: bool) -> Any:
         return command, []
 
     monkeypatch.setattr("node.api.dispatch.add_first_addresses", find_nothing)
@@ -459,7 +459,7 @@ def test_external_hosts_keep_drains_and_limits(
     addresses = ("192.0.2.10", "2001:db8::12")
     first = ((host, addresses),)
 
-    async def look_up(_context: object, _identity: object, command: Any) -> Any:
+    async def look_up(_context: object, _identity: object, command: Any, **_options: bool) -> Any:
         if resolves_at_once and hasattr(command, "steps"):
             steps = (
                 replace(step, first_addresses=first) if isinstance(step, PutService) else step

@@ -1,0 +1,76 @@
+"""The rule that a public zone publishes no private address that it gets from the resolvers of the nodes.
+
+For example, the resolver of a cloud gives the private address of a machine for its public host name. That address
+passes every check, but no visitor can reach it. Addresses that somebody has typed are always meant.
+"""
+
+from collections.abc import Iterable
+from functools import lru_cache
+from ipaddress import ip_network
+
+from node.cluster.delegation_checks import why_internal
+from node.health.service import Alias, Service
+from node.state.publishers import find_publisher
+from node.state.state import State
+from node.state.zone_defaults import allows_private
+from node.util import format_rules
+from node.util.addresses import is_in
+from node.util.shell import quote_word
+from node.zone.name import Name, format_name
+
+_PRIVATE_NETWORKS = tuple(
+    map(
+        ip_network,
+        (
+            "10.0.0.0/8",
+            "100.64.0.0/10",
+            "127.0.0.0/8",
+            "172.16.0.0/12",
+            "192.168.0.0/16",
+            "198.18.0.0/15",
+            "::1/128",
+            "fc00::/7",
+            "fec0::/10",
+        ),
+    )
+)
+"""All voters must agree, whatever their versions of Python. The networks for documentation stand for public ones."""
+
+
+@lru_cache(maxsize=16_384)  # the status asks for each address of thousands of host names
+def is_private(address: str) -> bool:
+    """Return whether an IP address works only inside some network."""
+    return is_in(address, _PRIVATE_NETWORKS)
+
+
+def find_private(addresses: Iterable[str]) -> str | None:
+    """Return the first private address."""
+    return next(filter(is_private, addresses), None)
+
+
+def needs_public_addresses(state: State, apex: Name) -> bool:
+    """Return whether a zone is for the Internet, and does not allow private addresses.
+
+    Nothing is known of a zone that only a push target has, and it could not be given the setting.
+    """
+    whole = state.whole
+    return apex in whole.zones and not allows_private(whole, apex) and not why_internal(whole, apex)
+
+
+def discards_private(state: State, definition: Service | Alias, lookup: str) -> bool:
+    """Return whether a service or ALIAS must not get the private addresses of a name that the nodes look up."""
+    # The visitors of a CNAME look its target up at their own resolvers.
+    if definition.answer == "cname" or not format_rules.discards_private_lookups(state.format):
+        return False
+    # A name that has one goes on following its resolver, so that neither an upgrade nor a new setting empties it.
+    present = find_publisher(state, definition.fqdn)
+    hosts = () if present is None else present.hosts.values()
+    if any(host.lookup == lookup and find_private(host.addresses) for host in hosts):
+        return False
+    return needs_public_addresses(state, definition.zone)
+
+
+def describe_cures(apex: Name, *, verb: str = "set") -> str:
+    """Return what to do about a private address. ``verb`` is ``create`` for a zone that does not exist yet."""
+    command = f"qdns zone {verb} {quote_word(format_name(apex))} --allow-private"
+    return f"list public resolvers in [checks] resolvers, or if the address is meant: {command}"

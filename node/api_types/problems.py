@@ -2,9 +2,10 @@
 
 from typing import Annotated
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from node.api_types.field_types import Timestamp, doc
+from node.state.explanation_types import Condition
 from node.util.faults import FaultSeverity
 
 
@@ -17,17 +18,14 @@ class StatusProblem(Struct):
     text: str
     since_at: Timestamp
     next: Annotated[list[str], doc("the command to run next")]
+    state: Annotated[
+        Condition | UnsetType, doc("the `health.state` of the service, if that is the problem")
+    ] = UNSET
 
-    @property
-    def effect(self) -> str:
-        """The code, unless summaries word the problem differently.
 
-        It is ``ipv4_down`` for a service that is down only for IPv4, and ``empty`` for one that has no address although
-        nothing has failed.
-        """
-        if (self.code, self.severity) == ("no_address", "warning"):
-            return "empty"
-        is_for_ipv4 = self.text.startswith(
-            (f"{self.subject} is down for IPv4", f"{self.subject} is still down for IPv4")
-        )
-        return "ipv4_down" if is_for_ipv4 else self.code
+class FailureGroup(Struct):
+    """Problems of services that have one cause."""
+
+    summary: Annotated[StatusProblem, doc("the one problem that people read in their place")]
+    codes: list[str]
+    subjects: Annotated[list[str], doc("it stands for their problems that have one of the `codes`")]

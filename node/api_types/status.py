@@ -6,7 +6,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from node.api_types.field_types import Index, Row, doc, reference
 from node.api_types.node_status import NodeStatus
-from node.api_types.problems import StatusProblem
+from node.api_types.problems import FailureGroup, StatusProblem
 from node.api_types.services import ServiceSummary
 from node.api_types.zones import ZoneSummary
 
@@ -39,11 +39,12 @@ class ClusterStatus(Struct):
     pushes: list[Annotated[Row, doc, reference("PushTarget")]]
     zones: list[ZoneSummary]
     problems: list[StatusProblem]
+    failure_groups: Annotated[
+        list[FailureGroup], doc("the problems of services that have one cause; empty with `brief`")
+    ] = []
     frozen: Annotated[str | UnsetType, doc("why and since when the verdicts in `services` are frozen")] = UNSET
     behind: Annotated[str | UnsetType, doc("why this node is behind, if the cluster works without it")] = UNSET
     merged_problems: Annotated[
         list[StatusProblem] | UnsetType,
-        doc(
-            "only with `brief`: the problems for people, with one for a server that has failed in many services"
-        ),
+        doc("only with `brief`: the problems for people, with one for each of the `failure_groups`"),
     ] = UNSET

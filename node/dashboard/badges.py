@@ -5,14 +5,14 @@ from itertools import starmap
 
 from node.api.http.names import read_name
 from node.api.record_index import natural_key
-from node.api_types.builders.services import service_row
+from node.api_types.builders.services import row_with_health
 from node.api_types.services import EndpointRow
 from node.api_types.zones import DelegationState, DelegationStatus, DsState
 from node.cluster.delegation_checks import DelegationChecks
 from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.monitoring.delegations import delegation_status
 from node.state.explanation_types import Condition, ServiceHealth
-from node.state.service_health import health_of_service
+from node.state.health_report import health_of_service
 from node.state.state import ServiceState, State
 from node.state.zone_queries import is_catalog
 from node.util.object_cache import cache_on_argument
@@ -34,6 +34,7 @@ _DS_BADGES: dict[DsState, Badge] = {
     "wrong": ("Wrong DS", "bad"),
 }
 _SERVICE_TONES = {"critical": "bad", "warning": "warn", "note": "info", "ok": "ok"}
+_SEVERITY_RANKS = {severity: rank for rank, severity in enumerate(_SERVICE_TONES)}
 _HEADLINES: dict[Condition, str] = {"down": "Down", "ipv4_down": "Down for IPv4", "failing": "Failing"}
 _ENDPOINT_WORDS = ("up", "down", "undecided", "on hold", "not in DNS", *OVERRIDE_TEXTS.values(), "unresolved")
 """In the order in which a badge counts them."""
@@ -102,33 +103,36 @@ def service_badges(state: State, fqdn: str, *, is_frozen: bool) -> list[Badge]:
     stored = state.services.get(read_name(fqdn))
     if stored is None:
         return []
-    badge = frozen_badge(stored) if is_frozen else health_badge(stored)
+    badge = frozen_badge(state, stored) if is_frozen else health_badge(state, stored)
     return [badge, ("Maintenance", "info")] if stored.is_in_maintenance else [badge]
 
 
-def frozen_badge(stored: ServiceState) -> Badge:
+def frozen_badge(state: State, stored: ServiceState) -> Badge:
     """Like ``health_badge``, on a node that learns of no new verdicts. It is never green."""
-    text, tone = health_badge(stored)
+    text, tone = health_badge(state, stored)
     return f"{text} (frozen)", "" if tone == "ok" else tone
 
 
-@cache_on_argument
-def health_badge(stored: ServiceState) -> Badge:
+def health_badge(state: State, stored: ServiceState) -> Badge:
     """Return what DNS answers if that is not the usual, and how the endpoints are: "No address, 2 forced down"."""
-    health = health_of_service(stored)
+    return _make_badge(stored, health_of_service(state, stored))
+
+
+@cache_on_argument
+def _make_badge(stored: ServiceState, health: ServiceHealth) -> Badge:
     if health.state == "checking":
         return "Not checked yet", ""
     if not stored.endpoints:
         return "No endpoints", ""
-    if has_no_check(stored) and health.state == "up":
+    if is_unchecked(health):
         return "Not checked", ""
-    parts = [_find_headline(health), _count_endpoints(stored)]
+    parts = [_find_headline(health), _count_endpoints(stored, health)]
     return ", ".join(filter(None, parts)), _SERVICE_TONES[health.severity]
 
 
-def has_no_check(stored: ServiceState) -> bool:
-    """Return whether nothing tests the endpoints: neither the service, nor a pool with checks of its own."""
-    return stored.service.check.kind == "none" and not any(host.publisher for host in stored.hosts.values())
+def is_unchecked(health: ServiceHealth) -> bool:
+    """Return whether a service is up only because nothing tests its answer: neither it, nor one of its pools."""
+    return health.state == "up" and health.impact == "unknown"
 
 
 def _find_headline(health: ServiceHealth) -> str:
@@ -136,12 +140,14 @@ def _find_headline(health: ServiceHealth) -> str:
         return "Fallback answers"
     if not health.has_address:
         return "No address"
+    if health.state == "degraded" and not health.failed and any(not cause.flapping for cause in health.causes):
+        return "Pool degraded"
     return "No IPv4 address" if health.state == "no_address" else _HEADLINES.get(health.state, "")
 
 
-def _count_endpoints(stored: ServiceState) -> str:
+def _count_endpoints(stored: ServiceState, health: ServiceHealth) -> str:
     """Return "2 of 3 up" if verdicts alone decide, or else a text such as "1 up, 1 drained"."""
-    words = starmap(_endpoint_word, service_row(stored).shown_states)
+    words = starmap(_endpoint_word, row_with_health(stored, health).shown_states)
     counts = Counter(sorted(words, key=_ENDPOINT_WORDS.index))
     if counts.keys() <= {"up", "down", "undecided"}:
         return f"{counts['up']} of {counts.total()} up"
@@ -158,13 +164,17 @@ def _endpoint_word(endpoint: EndpointRow, state: str) -> str:
 def count_failing_services(state: State) -> int:
     """Return the number of services whose health is a warning or worse."""
     return sum(
-        health_of_service(stored).severity in ("critical", "warning") for stored in state.services.values()
+        health_of_service(state, stored).severity in ("critical", "warning")
+        for stored in state.services.values()
     )
 
 
-@cache_on_argument
-def rank_service(stored: ServiceState) -> tuple[int, bool, tuple[bytes, ...]]:
+def rank_service(state: State, stored: ServiceState) -> tuple[int, bool, tuple[bytes, ...]]:
     """Return the key that sorts services: the worst first, those that are up last, and then by name."""
-    health = health_of_service(stored)
-    name_key = natural_key(stored.service.fqdn, from_left=True)
-    return list(_SERVICE_TONES).index(health.severity), health.state == "up", name_key
+    health = health_of_service(state, stored)
+    return _SEVERITY_RANKS[health.severity], health.state == "up", _name_key(stored)
+
+
+@cache_on_argument
+def _name_key(stored: ServiceState) -> tuple[bytes, ...]:
+    return natural_key(stored.service.fqdn, from_left=True)

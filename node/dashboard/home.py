@@ -5,6 +5,7 @@ import heapq
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import islice
 
 from starlette.responses import RedirectResponse, Response
@@ -17,7 +18,7 @@ from node.api_types.problem_summary import SERVICE_FAILURES, count_running, merg
 from node.api_types.problems import StatusProblem
 from node.api_types.services import ServiceSummary
 from node.api_types.status import ClusterStatus
-from node.dashboard.badges import frozen_badge, has_no_check, health_badge, rank_service
+from node.dashboard.badges import frozen_badge, health_badge, is_unchecked, rank_service
 from node.dashboard.layout import as_sentence, find_names, page, render_page, url_part
 from node.dashboard.page_wording import word_for_page
 from node.dashboard.sentences import activity_lines
@@ -31,7 +32,8 @@ from node.monitoring.service_problems import (
 from node.probe.history import uptime_percent
 from node.state.changes.older_events import iter_kept_events
 from node.state.explanation_types import Condition
-from node.state.service_health import describe_fallback, health_of_service
+from node.state.health_report import health_of_service
+from node.state.service_health import describe_fallback
 from node.state.state import ServiceState, State, ZoneView
 from node.stats.reader import TrafficQuestion
 from node.util.shell import format_command
@@ -134,7 +136,7 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
             has_more_problems=any(banners),
             services=_service_rows(context, services, is_frozen=bool(status.frozen)),
             service_count=len(services),
-            services_note=_count_services(services, is_frozen=bool(status.frozen)),
+            services_note=_count_services(state, is_frozen=bool(status.frozen)),
             signed_zones=sum(zone.is_signed for zone in state.zones.values()),
             has_receivers=bool(state.receivers or state.sealed_receivers),
             activity=list(
@@ -145,14 +147,14 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
     return Compute(lambda: show(context.for_thread()))
 
 
-def _counted_state(stored: ServiceState) -> Condition:
-    state = health_of_service(stored).state
-    return "checking" if state == "up" and has_no_check(stored) else state
+def _counted_state(state: State, stored: ServiceState) -> Condition:
+    health = health_of_service(state, stored)
+    return "checking" if is_unchecked(health) else health.state
 
 
-def _count_services(services: Sequence[ServiceState], *, is_frozen: bool) -> str:
+def _count_services(state: State, *, is_frozen: bool) -> str:
     """Return a text such as "7 healthy, 1 down". A node that learns of no new verdicts calls none healthy."""
-    counts = Counter(map(_counted_state, services))
+    counts = Counter(_counted_state(state, stored) for stored in state.services.values())
     if is_frozen:
         counts["checking"] += counts.pop("up", 0)
     return ", ".join(f"{counts[state]:,} {word}" for state, word in _COUNTED_AS.items() if counts[state])
@@ -160,15 +162,16 @@ def _count_services(services: Sequence[ServiceState], *, is_frozen: bool) -> str
 
 def _service_rows(context: ApiContext, services: Sequence[ServiceState], *, is_frozen: bool) -> list[Row]:
     """Return the first services, those with failures before the others."""
+    state = context.state()
     make_badge = frozen_badge if is_frozen else health_badge
     rows: list[Row] = []
-    for stored in heapq.nsmallest(SERVICES_SHOWN, services, key=rank_service):
+    for stored in heapq.nsmallest(SERVICES_SHOWN, services, key=partial(rank_service, state)):
         bars = context.prober.history.availability(stored.service.fqdn)
         cells = [{"degraded": "some"}.get(bar.state, bar.state) for bar in bars]
         rows.append(
             {
                 "fqdn": name_of_service(stored),
-                "badge": make_badge(stored),
+                "badge": make_badge(state, stored),
                 "cells": cells,
                 "percent": uptime_percent(bars),
             }

@@ -255,7 +255,7 @@ def _settings_page(context: ApiContext, request: Request, test: ServiceTestRow |
         tab="settings",
         groups=form_fields(Service),
         test=test,
-        service=full_row(stored, with_secrets=may_change),
+        service=full_row(context.state(), stored, with_secrets=may_change),
         **_form_values(context, check),
     )
 

@@ -39,6 +39,7 @@ class HistoryRecorder:
             "latency": history.latency,
             "endpoints": history.endpoint_uptime,
             "services": history.service_uptime,
+            "aliases": history.alias_uptime,
         }
         self._files = {} if data_dir is None else {data_dir / "history" / name: tracks[name] for name in tracks}
         self._thread = ThreadPoolExecutor(1, "history")

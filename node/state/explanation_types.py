@@ -36,6 +36,23 @@ SEVERITY_OF_CONDITION: Mapping[Condition, HealthSeverity] = {
 """The worst comes first."""
 Impact = Literal["down", "fallback", "degraded", "served", "unknown"]
 """What the visitors of a name get; see ``node.state.name_health``."""
+IMPACT_TEXTS: Mapping[Impact, str] = {
+    "down": "visitors get no address, or one that is down",
+    "fallback": "visitors get a fallback",
+    "degraded": "visitors are served, but by fewer servers than usual",
+    "served": "visitors are served",
+    "unknown": "nothing checks what visitors get",
+}
+
+
+class CauseRow(msgspec.Struct, frozen=True):
+    """A server that has failed the check of a service."""
+
+    service: Annotated[str, Meta(description="the service that checks it, which may be a pool")]
+    address: str
+    site: str
+    planned: Annotated[bool, Meta(description="whether a maintenance covers it")]
+    flapping: Annotated[bool, Meta(description="whether it is up at the moment, but on hold")]
 
 
 class ServiceHealth(msgspec.Struct, frozen=True):
@@ -55,6 +72,11 @@ class ServiceHealth(msgspec.Struct, frozen=True):
         tuple[str, ...], Meta(description="the endpoints that are in DNS although they are down")
     ] = ()
     awaited: Annotated[tuple[str, ...], Meta(description="the endpoints that wait for a first verdict")] = ()
+    impact: Annotated[Impact, Meta(description="what visitors get, also through pools")] = "unknown"
+    causes: Annotated[
+        tuple[CauseRow, ...],
+        Meta(description="the failed servers of the service and its pools, in the client's zones"),
+    ] = ()
 
     @property
     def is_down(self) -> bool:

@@ -1,4 +1,6 @@
-"""How a service is, judged by what DNS answers. The status, lists, metrics, explanations and pages all show this.
+"""How one service is, judged by what DNS answers, without a look into its pools.
+
+This is a step of ``node.state.name_health``. Whatever shows the health of a service asks ``node.state.health_report``.
 
 ``ServiceState.is_down`` is only one of the inputs. It says whether the log has an outage open, and so is false for a
 name whose servers are all drained. The selection is hardly ever run again, so a caller may ask for all services.
@@ -40,8 +42,9 @@ class _Finding(NamedTuple):
     remarks: Sequence[str]
 
 
-def assess_service(stored: ServiceState) -> ServiceHealth:
-    """Return how a service is."""
+@cache_on_argument
+def assess_level(stored: ServiceState) -> ServiceHealth:
+    """Return how a service is by its own verdicts. The result has neither ``impact`` nor ``causes``."""
     fqdn = format_name(stored.service.fqdn)
     if is_plainly_up(stored):
         return ServiceHealth("up", "ok", f"{fqdn} is up")
@@ -63,10 +66,6 @@ def assess_service(stored: ServiceState) -> ServiceHealth:
         dead=facts.dead,
         awaited=facts.awaited,
     )
-
-
-health_of_service = cache_on_argument(assess_service)
-"""For the status, the pages and the history, which all ask after each change of a service."""
 
 
 def has_only_verdicts(stored: ServiceState) -> bool:

@@ -118,6 +118,22 @@ def test_alert_names_our_service_beside_that_of_kubernetes(tmp_path: Path) -> No
 
 
 MANY = (
+    *(
+        (
+            alert,
+            (
+                (f'{metric}{{instance="ns1",service="eu"}}', "1x120"),
+                ('qdns_service_public{instance="ns1",service="eu"}', "PUBLICx120"),
+                ('qdns_service_public{instance="ns1",service="us"}', "0x120"),
+            ),
+            {"PUBLIC": ("1", "0")},
+        )
+        for alert, metric in (
+            ("QuorumdnsServiceDown", "qdns_service_down"),
+            ("QuorumdnsServiceWithoutAddress", "qdns_service_no_address"),
+            ("QuorumdnsFailOpen", "qdns_service_fail_open"),
+        )
+    ),
     (
         "QuorumdnsTwoLeaders",
         (

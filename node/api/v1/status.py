@@ -15,7 +15,6 @@ from node.api_types.status import ClusterStatus
 from node.cluster.freshness import is_in_contact
 from node.monitoring.cluster_status import build_status, local_row, monitor_row, readable_row
 from node.monitoring.metrics import CONTENT_TYPE, expose
-from node.monitoring.service_problems import list_remarkable_services
 from node.monitoring.signing_problems import expired_signatures_reason
 from node.state.state import ZoneView
 from node.util.cancellation import keep_pace
@@ -56,9 +55,8 @@ async def get_status(context: ApiContext, request: Request) -> Reply:
         # Commands such as "qdns service list" show only a part of the status, in which a row may be missing.
         request.warnings += (problem.text for problem in status.problems if problem.code == "check_failed")
         if is_brief:
-            status.services = list_remarkable_services(fixed.state(), request.failures)
             status.merged_problems = merge_problems(status)
-            status.services = []
+            status.failure_groups = []
         return json_response(status, fixed.state().index)
 
     return await compute_with_status(context, show, replicas=replicas, is_brief=is_brief)

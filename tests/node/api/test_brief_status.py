@@ -32,7 +32,7 @@ def test_brief_status_has_the_same_problems_without_the_services(api: Api) -> No
     assert brief.services == []
     assert brief.problems == full.problems
     assert brief.merged_problems == merge_problems(full)
-    assert any("20 services point to" in problem.text for problem in merge_problems(full))
+    assert any("and 19 names are still served" in problem.text for problem in merge_problems(full))
 
 
 @pytest.mark.parametrize(("query", "gives_way"), [("", True), ("?brief=true", False)])

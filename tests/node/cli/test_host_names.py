@@ -135,7 +135,7 @@ def test_resolver_that_denies_a_name(cluster: FakeCluster) -> None:
 def test_client_of_one_zone_sees_no_lookups_of_an_administrator(cluster: FakeCluster) -> None:
     report(cluster, ns1="10.0.0.1", ns2="192.0.2.7", ns3="192.0.2.7")
     view = update_view(ZoneView(readable=frozenset({from_text("example.org")})), cluster.state)
-    (host,) = service_row(view.services[FQDN]).hosts
+    (host,) = service_row(view, view.services[FQDN]).hosts
     assert host.addresses == ["192.0.2.7"]
     assert host.lookups == []
     assert list(find_host_problems(view, 0)) == []

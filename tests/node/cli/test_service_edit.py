@@ -15,7 +15,7 @@ from node.api_types.builders.services import full_row
 from node.api_types.probes import ProbeOutcome
 from node.cli.commands.service_edit import TEXT_BYTES_MAX
 from node.health.service import Service
-from node.state.state import EndpointState, ServiceState
+from node.state.state import EndpointState, ServiceState, State
 from node.util.validation import DocumentErrors, read
 from tests.node.cli.fake import FakeNode, Serve, complete, problem, scene
 from tests.node.config.helpers import accepted
@@ -298,7 +298,7 @@ def test_api_accepts_definition() -> None:
     for service in accepted(example).services:
         endpoints = tuple((each.key, EndpointState()) for each in service.endpoints)
         state = ServiceState(service, endpoints, (), fail_open=False, index=1)
-        row = json.loads(encode(full_row(state)))
+        row = json.loads(encode(full_row(State(), state)))
         assert read(Service, row["definition"] | {"fqdn": row["fqdn"]}, DocumentErrors()) == service
 
 

@@ -15,7 +15,7 @@ def test_verdict_after_restore(cluster: FakeCluster) -> None:
     known = dict(after.state.services[WWW].endpoints)[ADDRESS]
     assert known.verdict == "up"
     assert known.at_ms == 0
-    assert service_row(after.state.services[WWW]).changed_at is None
+    assert service_row(after.state, after.state.services[WWW]).changed_at is None
     story = "\n".join(
         line.text for each in explain_service(after.state, after.state.services[WWW]) for line in each.lines
     )

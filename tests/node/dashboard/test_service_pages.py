@@ -419,8 +419,8 @@ def test_a_server_of_several_services_has_one_banner(api: Api) -> None:
         for endpoint in stored(api).endpoints:
             api.cluster.vote(endpoint.key, endpoint.key != "192.0.2.10", fqdn=fqdn)
     shown = text(api.get("/").text)
-    assert shown.count(" point to ") == 1
-    assert "2 services point to their other endpoints: new.example.org" in shown
+    assert shown.count(" still served") == 1
+    assert "new.example.org and www.example.org are still served" in shown
 
 
 def test_replaced_endpoint_has_a_page_without_settings(api: Api) -> None:

@@ -65,7 +65,7 @@ def test_badge_and_count_of_a_service(
 ) -> None:
     site = Site(**fields)
     act(site)
-    assert health_badge(site.stored) == badge
+    assert health_badge(site.state, site.stored) == badge
     for path in ("/", "/services", SERVICE):
         assert badge[0] in page(site, path)
     assert f"Services 1 1 {count} Zones" in page(site, "/")
@@ -74,7 +74,7 @@ def test_badge_and_count_of_a_service(
 def test_service_without_a_check_is_not_called_healthy() -> None:
     site = Site()
     site.do(unchecked(WWW, ONE, TWO))
-    assert health_badge(site.stored) == ("Not checked", "")
+    assert health_badge(site.state, site.stored) == ("Not checked", "")
     assert "1 not checked" in page(site, "/")
 
 
@@ -83,7 +83,7 @@ def test_pool_that_waits_for_a_manual_failback_is_on_hold() -> None:
     site.do(unchecked(WWW, EU, NEW, failback=Failback("manual")))
     site.fail(ONE, TWO)
     site.vote(EU, ONE, up=True)
-    assert health_badge(site.stored) == ("1 up, 1 on hold", "warn")
+    assert health_badge(site.state, site.stored) == ("Pool degraded, 1 up, 1 on hold", "warn")
     assert "Put back into DNS now" in page(site, SERVICE)
 
 
@@ -124,7 +124,7 @@ def test_home_names_the_fallback_that_answers_beside_a_failed_endpoint() -> None
     site = Site(EU, **WITH_FALLBACK)
     site.do(unchecked(WWW, EU, NEW))
     site.fail(ONE, TWO)
-    assert f"the fallback {SORRY} answers" in page(site, "/")
+    assert f"{EU} is down, and a fallback answers" in page(site, "/")
 
 
 def test_pages_judge_only_the_services_that_have_changed(monkeypatch: pytest.MonkeyPatch) -> None:

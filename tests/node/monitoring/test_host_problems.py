@@ -40,7 +40,7 @@ def test_missing_a_record_is_critical() -> None:
     (problem,) = service_and_host_problems(cluster.state, cluster.now_ms)
     assert problem.severity == "critical"
     assert problem.subject == WWW
-    assert problem.effect == "ipv4_down"
+    assert problem.state == "ipv4_down"
 
 
 def test_forcing_the_standby_up_does_not_end_the_problem() -> None:

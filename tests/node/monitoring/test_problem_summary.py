@@ -200,12 +200,11 @@ def test_a_server_behind_50_services_is_named_once(cluster: FakeCluster) -> None
     cluster.vote("2001:db8::12", False)
 
     problems = merge_problems(build_status(cluster.context(), peers(cluster)))
-    shared, single = (problem for problem in problems if problem.severity != "note")
+    (shared,) = (problem for problem in problems if problem.severity != "note")
     assert shared.severity == "critical"
-    assert single.subject == "www.example.org"
-    assert shared.text.partition(" is down ")[2] == (
-        "(timeout). 2 services are down: s00.example.org, s01.example.org. 48 services point to their other "
-        "endpoints: s02.example.org, s03.example.org, s04.example.org and 45 more"
+    assert shared.text == (
+        "s00.example.org and s01.example.org are down; 192.0.2.10 and 2001:db8::12 are down (timeout); "
+        "s02.example.org and 48 names are still served"
     )
     assert text(Api(cluster).get("/").text).count(shared.text) == 1
 

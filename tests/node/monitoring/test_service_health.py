@@ -87,7 +87,7 @@ def test_name_without_an_address_is_a_warning(kind: OverrideKind) -> None:
     assert site.codes() == [("no_address", "warning")]
     assert not site.stored.is_down
     assert f"{WWW} has no address" in site.explanation()
-    assert health_badge(site.stored)[1] == "warn"
+    assert health_badge(site.state, site.stored)[1] == "warn"
 
 
 def test_name_without_an_address_in_maintenance_has_the_code_that_is_not_sent() -> None:
@@ -117,7 +117,7 @@ def test_name_whose_ipv4_endpoints_are_drained_is_a_warning(name: str) -> None:
     site.override("drain", TWO)
     assert site.codes() == [("no_address", "warning")]
     assert site.health.summary.startswith(f"{WWW} has no IPv4 address")
-    assert in_dns(service_row(site.stored)).endswith("(no IPv4)")
+    assert in_dns(service_row(site.state, site.stored)).endswith("(no IPv4)")
 
 
 @pytest.mark.parametrize("standbys", [(), (NEW,)], ids=str)
@@ -133,7 +133,7 @@ def test_fallback_behind_drains_is_a_note() -> None:
     site.override("drain", ONE, TWO)
     problems = find_service_problems(site.state, site.stored, site.now_ms)
     assert ("fallback_answers", "note") in [(problem.code, problem.severity) for problem in problems]
-    assert in_dns(service_row(site.stored)) == "0 of 2 (fallback)"
+    assert in_dns(service_row(site.state, site.stored)) == "0 of 2 (fallback)"
 
 
 def test_fallback_that_works_as_an_endpoint_is_not_called_a_fallback() -> None:

@@ -124,9 +124,9 @@ def test_drained_pool_that_lends_its_fallback_is_not_shown_as_up() -> None:
     cluster = FailureCluster()
     cluster.create(pool(EU, FIRST, **WITH_APOLOGY))
     cluster.create(unchecked(WWW, EU))
-    assert service_row(cluster.service(WWW)).endpoints[0].verdict == "up"
+    assert service_row(cluster.state, cluster.service(WWW)).endpoints[0].verdict == "up"
     cluster.drain(EU, FIRST)
-    assert service_row(cluster.service(WWW)).endpoints[0].verdict == "undecided"
+    assert service_row(cluster.state, cluster.service(WWW)).endpoints[0].verdict == "undecided"
 
 
 def test_fallback_of_a_dead_pool_beats_a_dead_ipv4_address_beside_ipv6() -> None:

@@ -9,9 +9,9 @@ from node.health.service import IpAddress
 from node.health.terms import OverrideKind
 from node.state.event_queries import newest_events
 from node.state.explanation_types import ServiceHealth
+from node.state.health_report import health_of_service
 from node.state.model.command import CastVotes, HealthVote
 from node.state.model.command_types import EndpointKey, SetOverrides
-from node.state.service_health import assess_service
 from node.state.state import Event, ServiceState
 from node.zone.name import from_text
 from node.zone.rrset import A
@@ -55,7 +55,7 @@ class Site(HostCluster):
 
     @property
     def health(self) -> ServiceHealth:
-        return assess_service(self.stored)
+        return health_of_service(self.state, self.stored)
 
     def problems(self, after_s: int = 0) -> list[StatusProblem]:
         problems = service_and_host_problems(self.state, self.now_ms + 1000 * after_s)
@@ -65,7 +65,11 @@ class Site(HostCluster):
         return [(problem.code, problem.severity) for problem in self.problems(after_s)]
 
     def why(self, key: str) -> str:
-        return next(row.why_not_published for row in service_row(self.stored).endpoints if row.address == key)
+        return next(
+            row.why_not_published
+            for row in service_row(self.state, self.stored).endpoints
+            if row.address == key
+        )
 
     def explanation(self) -> str:
         explanation = explain(self.state, from_text(WWW), A)

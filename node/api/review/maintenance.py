@@ -1,0 +1,47 @@
+"""Advice about a maintenance that also freezes the names above its service."""
+
+from collections.abc import Iterator
+
+from node.api.review.outcome import Outcome
+from node.state.event_values import format_some
+from node.state.model.command_types import SetMaintenance
+from node.state.publishers import find_followers, has_publisher
+from node.state.state import ServiceState, State
+from node.state.tree import find_pools
+from node.util.shell import quote_word
+from node.zone.name import Name, format_name
+from node.zone.zone import sort_names
+
+
+def iter_maintenance_warnings(outcome: Outcome) -> Iterator[str]:
+    """Name the services and ALIAS records that would keep the dead servers of a service in maintenance."""
+    state = outcome.visible
+    fqdns = {step.fqdn for step in outcome.intent.steps if isinstance(step, SetMaintenance) and step.on}
+    for fqdn in sort_names(fqdn for fqdn in fqdns if fqdn in state.services):
+        above = [name for name in find_followers(state.whole, fqdn) if has_publisher(state, name)]
+        if not above:
+            continue
+        services = list(sort_names(name for name in above if name in state.services))
+        aliases = sort_names(name for name in above if name in state.aliases)
+        names = format_some([format_name(name) for name in (*services, *aliases)])
+        drain = _suggest_drain(state, fqdn, [state.services[name] for name in services])
+        yield (
+            f"during the maintenance of {format_name(fqdn)}, its dead servers also stay in DNS for {names}; "
+            f"to move their visitors away, drain instead: {drain}"
+        )
+
+
+def _suggest_drain(state: State, fqdn: Name, users: list[ServiceState]) -> str:
+    """Return the command that drains the pool where it has an alternative, or else one of its servers."""
+    selectors = [
+        (format_name(user.service.fqdn), key)
+        for user in users
+        for key, pool in find_pools(state, user).items()
+        if pool.service.fqdn == fqdn
+        and len(user.service.endpoints) > 1
+        and key not in user.service.fallback_keys
+    ]
+    if not selectors:
+        return f"qdns endpoint drain {quote_word(format_name(fqdn))}/ADDRESS"
+    user, key = selectors[0]
+    return f"qdns endpoint drain {quote_word(f'{user}/{key}' if len(selectors) == 1 else f'*/{key}')}"

@@ -28,12 +28,16 @@ def describe_endpoints(row: OutageRow) -> str:
         for endpoint in row.endpoints
     ]
 
-    return ", ".join(texts) + and_more(row.more_endpoints) or ("-" if row.answers else NOT_STORED)
+    return ", ".join(texts) + and_more(row.more_endpoints) or ("-" if row.answers else _describe_missing(row))
 
 
 def describe_answers(row: OutageRow) -> str:
     """Return what visitors got, and how the outage ended unless an endpoint recovered."""
-    text = "; then ".join(answer.text for answer in row.answers) or NOT_STORED
+    text = "; then ".join(answer.text for answer in row.answers) or _describe_missing(row)
     if row.only_ipv4:
         text += "; IPv6 worked"
     return f"{text}; ended because {_OUTCOMES[row.outcome]}" if row.outcome in _OUTCOMES else text
+
+
+def _describe_missing(row: OutageRow) -> str:
+    return "see the target of the ALIAS" if row.is_alias else NOT_STORED

@@ -41,6 +41,9 @@ class OutageRow(Struct):
     endpoints: Annotated[list[FailedEndpoint], doc("the first failed endpoints; empty if they are not stored")]
     more_endpoints: Annotated[int, doc("the number of further failed endpoints")]
     answers: Annotated[list[OutageAnswer], doc("each answer once, in order; empty if they are not stored")]
+    is_alias: Annotated[
+        bool, doc("whether `service` is an ALIAS; the details are empty if the client may not read its target")
+    ] = False
 
 
 class OutagePage(Struct):

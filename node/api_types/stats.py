@@ -8,7 +8,7 @@ from node.api_types.field_types import Timestamp, doc
 
 
 class MissingNode(Struct):
-    """A node whose traffic is missing or out of date."""
+    """A node whose traffic or uptime is missing or out of date."""
 
     node: str
     reason: Annotated[str, doc("why, in words")]

@@ -5,7 +5,6 @@ then columns are dropped from the right. Advice and warnings that this hides fol
 text are wrapped, and so are the cells of a ``wrapped_column``.
 """
 
-import io
 import json
 import os
 import re
@@ -19,7 +18,8 @@ import click
 
 from node.cli.terminal import Terminal, columns_of, detect, printable
 from node.cli.times import ago
-from node.util.text import escape_controls, escape_json_controls
+from node.util.csv_text import csv_line
+from node.util.text import escape_json_controls
 
 FORMATS = ("table", "wide", "json", "jsonl", "csv", "name")
 GAP = 2
@@ -302,9 +302,9 @@ class Printer:
     def _write_csv(self, titles: list[str], rows: Iterable[Iterable[object]]) -> None:
         if self.headers and titles and titles != self.csv_titles:
             self.csv_titles[:] = titles
-            self.write(_csv_line(titles))
+            self.write(csv_line(titles))
         for row in rows:
-            self.write(_csv_line(row))
+            self.write(csv_line(row))
 
 
 def _struct_as_sent(struct: object) -> Any:
@@ -329,22 +329,6 @@ def _iter_fields(value: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[str, 
         return
     for key, member in value.items() if isinstance(value, dict) else enumerate(value):
         yield from _iter_fields(member, (*path, str(key)))
-
-
-_FORMULA_START = re.compile(r"\A(?=[\t\r]|\s*[-=+@])(?!-([0-9]+(\.[0-9]+)?(e[-+][0-9]+)?)?\Z)")
-"""The start of a cell that a spreadsheet may run. A negative number and the dash that means "none" are harmless.
-
-Blanks do not protect a formula, because an import may trim them.
-"""
-
-
-def _csv_line(values: Iterable[object]) -> str:
-    """Return a row of CSV (RFC 4180) without its line end. An apostrophe keeps a cell from being run as a formula."""
-    import csv
-
-    line = io.StringIO()
-    csv.writer(line).writerow("" if value is None else _FORMULA_START.sub("'", str(value)) for value in values)
-    return escape_controls(line.getvalue().removesuffix("\r\n"))
 
 
 Json = dict[str, Any]

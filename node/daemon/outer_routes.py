@@ -37,6 +37,7 @@ import node.dashboard.service_pages
 import node.dashboard.tokens
 import node.dashboard.traffic
 import node.dashboard.tsig_keys
+import node.dashboard.uptime
 import node.dashboard.users
 import node.dashboard.zone_delegation
 import node.dashboard.zone_dnssec

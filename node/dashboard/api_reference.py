@@ -15,7 +15,7 @@ from node.dashboard.layout import page, render_page
 
 _TOPICS = {
     "Zones and records": r"/v1/(zone|records|batch|plan|apply|search|dnssec)",
-    "Services and endpoints": r"/v1/(services|overrides|probe-history|cached)",
+    "Services and endpoints": r"/v1/(services|overrides|probe-history|uptime|cached)",
     "Client classes": r"/v1/class",
     "Secondaries and push targets": r"/v1/(secondaries|catalogs|push|tsig)",
     "Users, tokens and quotas": r"/v1/(users|tokens|oidc|quotas|clients)",

@@ -1,6 +1,6 @@
 """Times as text, and stored times. These may be far in the future: a client chose them, or the clock was ahead."""
 
-from datetime import UTC, datetime, timedelta, tzinfo
+from datetime import UTC, date, datetime, timedelta, tzinfo
 from typing import Final
 
 TOLERANCE_MS: Final = 60_000
@@ -20,6 +20,14 @@ def parse_datetime(text: str, assumed_zone: tzinfo | None = None) -> datetime:
     if zone is None:
         raise ValueError(f"{text!r} has no offset from UTC; write 2026-11-22T14:00:00Z")
     return moment.replace(tzinfo=zone)
+
+
+def is_date(text: str) -> bool:
+    """Return whether a text is a day without a time, such as ``2026-11-22``."""
+    try:
+        return date.fromisoformat(text).isoformat() == text
+    except ValueError:
+        return False
 
 
 def to_datetime(time_ms: int) -> datetime:

@@ -61,7 +61,14 @@ LEADER_CONTACT_S_MAX = 0.25
 READ_INDEX_TIMEOUT_S = 4.0
 OTHER_NODE = Identity("node", ("read",))
 """A client with the cluster's internal token."""
-_NODE_PATHS = ("/v1/replication-history", "/v1/stats/node", "/v1/probe-history", "/v1/trial", "/v1/trial-run")
+_NODE_PATHS = (
+    "/v1/replication-history",
+    "/v1/stats/node",
+    "/v1/uptime/node",
+    "/v1/probe-history",
+    "/v1/trial",
+    "/v1/trial-run",
+)
 """The paths that nodes request from each other, besides their status."""
 _CHALLENGE = {"WWW-Authenticate": 'Bearer realm="quorumdns"'}
 _HINT = "send: Authorization: Bearer qdns_..."

@@ -16,10 +16,11 @@ from node.api.http.names import read_name, read_pattern
 from node.api.http.problem_details import Problem, outcome_problem
 from node.api.http.routes import LIMIT_MAX
 from node.api.http.spec_rows import SPEC_IN_ROW
-from node.api_types.times import parse_time
+from node.api_types.times import DAY_MS, parse_time
 from node.util.field_types import parse_typed_duration_s
 from node.util.fields import keys_of
 from node.util.text import PATTERN_CHARACTERS_MAX, Glob, is_whole_number
+from node.util.times import is_date
 from node.zone.name import Name, format_name, sort_key
 from node.zone.zone import sort_names
 from raft.proposal import Committed
@@ -60,10 +61,15 @@ def read_duration_s(text: str) -> float:
         raise Problem("bad_request", str(error)) from None
 
 
-def read_period(request: Request) -> tuple[int, int]:
-    """Read ``since`` and ``until`` in ms since 1970. Raises ``Problem``."""
+def read_period(request: Request, *, is_date_whole: bool = False) -> tuple[int, int]:
+    """Read ``since`` and ``until`` in ms since 1970. Raises ``Problem``.
+
+    With ``is_date_whole``, a date as ``until`` means the end of that day.
+    """
     since_ms = _read_time(request, "since", 0)
     until_ms = _read_time(request, "until", 2**63)
+    if is_date_whole and is_date(request.query.get("until", "")):
+        until_ms += DAY_MS - 1
     if request.query.get("since") and since_ms > until_ms:
         raise Problem("bad_request", "since is later than until", "swap the two times")
     return since_ms, until_ms

@@ -39,13 +39,15 @@ _COLUMNS: tuple[Column[OutageRow], ...] = (
 @click.argument("fqdn", required=False, shell_complete=complete_services)
 @since_option
 @until_option
-@click.option("--zone", metavar="ZONE", shell_complete=complete_zones, help="Only services of this zone.")
+@click.option("--zone", metavar="ZONE", shell_complete=complete_zones, help="Only names of this zone.")
 @client_options
 def history(session: Session, fqdn: str | None, since: str | None, until: str | None, zone: str | None) -> None:
     """List the outages of services.
 
     An outage is a time in which a service had no working endpoint, at least for IPv4. One that reaches into the
     period is shown whole. For failures of single endpoints, use qdns event list --kind endpoint.down.
+
+    With a name or --zone, an ALIAS has the outages of its service since it was set.
     """
     params = read_period(since, until, "qdns service history").params | {"service": fqdn, "zone": zone}
     page = session.client.read(OutagePage, "/v1/outages", limit=_PAGE_ITEMS, **params)
@@ -60,6 +62,4 @@ def history(session: Session, fqdn: str | None, since: str | None, until: str | 
     else:
         out.line("No outages found.")
     out.flush()
-    write_stderr(
-        f"note: the stored events reach back to {clock(page.complete_since)}; earlier outages may be missing"
-    )
+    write_stderr(f"note: the list reaches back to {clock(page.complete_since)}; earlier outages may be missing")

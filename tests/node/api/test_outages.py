@@ -171,7 +171,6 @@ def test_period_and_pages(api: Api) -> None:
     ("query", "status"),
     [
         ("service=typo.example.org", 404),
-        ("service=alias.example.org", 404),
         ("zone=typo.test", 404),
         ("since=yesterday", 400),
         ("since=2026-01-02T00:00:00Z&until=2026-01-01T00:00:00Z", 400),
@@ -179,7 +178,6 @@ def test_period_and_pages(api: Api) -> None:
     ],
 )
 def test_mistakes_are_errors(api: Api, query: str, status: int) -> None:
-    do(api, alias("alias.example.org", "www.example.org"))
     assert api.get(f"/v1/outages?{query}").status_code == status
 
 
@@ -266,3 +264,61 @@ def test_flapping_zone_shortens_only_its_own_history(api: Api) -> None:
     assert len(outages(api, service=OTHER)) < len(starts)
     assert [row["start"] for row in outages(api, service=SHOP)] == [start]
     assert read(api, service=SHOP)["complete_since"] == format_time(NOW_MS)
+
+
+def add_customer(api: Api, *names: str) -> None:
+    do(api, PutZone(from_text("example.com"), SETTINGS))
+    for name in names:
+        do(api, alias(name, SHOP))
+
+
+@pytest.mark.parametrize("query", [{"service": OTHER}, {"zone": "example.com"}])
+def test_an_alias_has_the_outages_of_its_service_since_it_was_set(api: Api, query: dict[str, str]) -> None:
+    create(api, ONE)
+    vote(api, ONE, False)
+    vote(api, ONE, True)
+    vote(api, ONE, False)
+    api.cluster.now_ms += 10_000
+    add_customer(api, OTHER)
+    set_at = format_time(api.cluster.now_ms)
+    first_end = vote(api, ONE, True)
+    second_start = vote(api, ONE, False)
+
+    page = read(api, **query)
+
+    assert [(row["service"], row["start"], row["end"]) for row in page["items"]] == [
+        (OTHER, set_at, first_end),
+        (OTHER, second_start, None),
+    ]
+    assert page["items"][0]["endpoints"][0]["address"] == ONE
+    assert page["complete_since"] == set_at
+
+
+def test_the_outages_of_many_aliases_come_in_pages_and_only_with_a_filter(api: Api) -> None:
+    names = [f"{letter}.example.com" for letter in "abc"]
+    create(api, ONE)
+    add_customer(api, *names)
+    for up in (False, True, False, True):
+        vote(api, ONE, up)
+
+    first = read(api, zone="example.com", limit=4)
+    second = read(api, zone="example.com", limit=4, after=first["next"])
+
+    assert [row["service"] for row in (*first["items"], *second["items"])] == names * 2
+    assert second["next"] is None
+    assert [row["service"] for row in outages(api)] == [SHOP, SHOP]
+
+
+def test_a_customer_sees_the_outages_of_her_alias_without_their_details(api: Api) -> None:
+    create(api, ONE)
+    add_customer(api, OTHER)
+    start = vote(api, ONE, False)
+    secret = "the-secret-of-a-customer"
+    do(api, TOKEN.put(ApiToken("admin", hash_secret("another"), ("admin",))))
+    do(api, TOKEN.put(ApiToken("customer", hash_secret(secret), ("read zone=example.com",))))
+
+    response = api.get(f"/v1/outages?service={OTHER}", headers=bearer(secret))
+
+    assert [row["start"] for row in response.json()["items"]] == [start]
+    assert SHOP not in response.text
+    assert ONE not in response.text

@@ -1,4 +1,4 @@
-"""``qdns service history``, and the filters of ``qdns event list``."""
+"""``qdns service history`` and ``uptime``, and the filters of ``qdns event list``."""
 
 import csv
 import json
@@ -38,7 +38,7 @@ def test_history(run_commands: RunCommands) -> None:
         f"service history {SHOP}", "service history --zone example.com", "service history --json"
     )
     assert f"1m 30s  {SHOP}  {ONE} ({REASON})  {ONE} (failed)" in table.out
-    assert "the stored events reach back to" in table.err
+    assert "the list reaches back to" in table.err
     assert other_zone.out == "No outages found.\n"
     assert [row["duration_s"] for row in json.loads(document.out)] == [90]
 
@@ -128,3 +128,21 @@ def test_alias_event_names_its_cause(run_commands: RunCommands, cluster: FakeClu
     (result,) = run_commands("event list --service example.com")
     assert "service.records_changed" in result.out
     assert ("the ALIAS follows a change of www.example.org" in result.out) == (format_ == 5)
+
+
+def test_uptime(run_commands: RunCommands) -> None:
+    table, sheet, none, mistake = run_commands(
+        f"service uptime {SHOP}",
+        f"service uptime {SHOP} --since 2023-11-01 --until 2023-11-02 -o csv",
+        "service uptime --zone example.com",
+        "service uptime --since 2023-11-31",
+    )
+    assert table.out.split()[:6] == ["NAME", "UPTIME", "SERVED", "DOWN", "MAINTENANCE", "UNKNOWN"]
+    assert "the history of ns2 is left out" in table.err
+    assert sheet.out.splitlines() == [
+        "name,uptime,served,down,maintenance,unknown,zone,first_day,last_day",
+        f"{SHOP},,0,0,0,172800,example.org,2023-11-01,2023-11-02",
+    ]
+    assert "the whole UTC days from 2023-11-01 to 2023-11-02" in sheet.err
+    assert none.out == "No services or ALIAS records found.\n"
+    assert mistake.code == 2

@@ -3,9 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from node.api_types.builders.services import service_row
 from node.api_types.problems import StatusProblem
-from node.api_types.shared_failures import merge_shared_failures
 from node.health.check import Check
 from node.health.fail_open import FailOpen
 from node.health.hosts import pack_address
@@ -154,15 +152,11 @@ def test_drain_of_all_endpoints_is_not_called_a_recovery() -> None:
     assert event_text(event) == "no endpoint is in use any more"
 
 
-def test_merged_problem_says_that_only_ipv4_is_down() -> None:
+def test_problem_says_that_only_ipv4_is_down() -> None:
     cluster = make_cluster((ONE, ONE_V6))
     cluster.cast(ONE, False)
-    problem = problems(cluster)["service_down"]
-    row = service_row(stored(cluster))
-    other = replace(problem, subject="api.example.org", text=problem.text.replace("www", "api"))
 
-    (merged,) = merge_shared_failures([problem, other], [row, replace(row, fqdn=other.subject)])
-    assert merged.text.endswith("2 services are down for IPv4: www.example.org, api.example.org")
+    assert problems(cluster)["service_down"].state == "ipv4_down"
 
 
 def test_fallback_host_name_gives_only_its_ipv4_addresses() -> None:

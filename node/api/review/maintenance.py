@@ -1,10 +1,13 @@
 """Advice about a maintenance that also freezes the names above its service."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from node.api.review.outcome import Outcome
+from node.state.all_kinds import read_command
+from node.state.apply.schedule import SCHEDULE
 from node.state.event_values import format_some
-from node.state.model.command_types import SetMaintenance
+from node.state.model.command import Command
+from node.state.model.command_types import Put, SetMaintenance
 from node.state.publishers import find_followers, has_publisher
 from node.state.state import ServiceState, State
 from node.state.tree import find_pools
@@ -16,9 +19,9 @@ from node.zone.zone import sort_names
 def iter_maintenance_warnings(outcome: Outcome) -> Iterator[str]:
     """Name the services and ALIAS records that would keep the dead servers of a service in maintenance."""
     state = outcome.visible
-    fqdns = {step.fqdn for step in outcome.intent.steps if isinstance(step, SetMaintenance) and step.on}
+    fqdns = set(_iter_maintained(outcome.intent.steps))
     for fqdn in sort_names(fqdn for fqdn in fqdns if fqdn in state.services):
-        above = [name for name in find_followers(state.whole, fqdn) if has_publisher(state, name)]
+        above = [name for name in find_followers(state.whole, fqdn) - fqdns if has_publisher(state, name)]
         if not above:
             continue
         services = list(sort_names(name for name in above if name in state.services))
@@ -29,6 +32,17 @@ def iter_maintenance_warnings(outcome: Outcome) -> Iterator[str]:
             f"during the maintenance of {format_name(fqdn)}, its dead servers also stay in DNS for {names}; "
             f"to move their visitors away, drain instead: {drain}"
         )
+
+
+def _iter_maintained(steps: Iterable[Command]) -> Iterator[Name]:
+    """Yield the services whose maintenance these steps start or plan."""
+    for step in steps:
+        if isinstance(step, SetMaintenance) and step.on:
+            yield step.fqdn
+        elif isinstance(step, Put) and step.kind == SCHEDULE.name:
+            _, _, change = read_command(step)
+            if change.action == "maintenance":
+                yield change.fqdn
 
 
 def _suggest_drain(state: State, fqdn: Name, users: list[ServiceState]) -> str:

@@ -13,6 +13,7 @@ from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.monitoring.delegations import delegation_status
 from node.state.explanation_types import Condition, ServiceHealth
 from node.state.health_report import health_of_service
+from node.state.service_health import assess_level
 from node.state.state import ServiceState, State
 from node.state.zone_queries import is_catalog
 from node.util.object_cache import cache_on_argument
@@ -126,6 +127,8 @@ def _make_badge(stored: ServiceState, health: ServiceHealth) -> Badge:
         return "No endpoints", ""
     if is_unchecked(health):
         return "Not checked", ""
+    if health.state == "degraded" and assess_level(stored).state != "degraded":
+        return "Pool degraded", "warn"  # its own rows would all count as up
     parts = [_find_headline(health), _count_endpoints(stored, health)]
     return ", ".join(filter(None, parts)), _SERVICE_TONES[health.severity]
 
@@ -140,8 +143,6 @@ def _find_headline(health: ServiceHealth) -> str:
         return "Fallback answers"
     if not health.has_address:
         return "No address"
-    if health.state == "degraded" and not health.failed and any(not cause.flapping for cause in health.causes):
-        return "Pool degraded"
     return "No IPv4 address" if health.state == "no_address" else _HEADLINES.get(health.state, "")
 
 

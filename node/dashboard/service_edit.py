@@ -18,10 +18,10 @@ from node.api.v1.service_tests import plan_trial, run_trial
 from node.api_types.builders.services import full_row
 from node.api_types.probes import ServiceTestRow
 from node.dashboard import check_form
-from node.dashboard.layout import form, page, render_page
+from node.dashboard.layout import form, page, render_page, service_path
 from node.dashboard.preview import call_api, read_fields
 from node.dashboard.results import redirect_after
-from node.dashboard.service_pages import propose_override, render_service_page, run_test, service_path
+from node.dashboard.service_pages import propose_override, render_service_page, run_test
 from node.dashboard.service_questions import ask_before_early_return, ask_before_failing_check
 from node.health.check import CHECK_TYPES, Check
 from node.health.service import ENDPOINTS_MAX, Endpoint, Service, endpoint_key, find_endpoint, probe_fields

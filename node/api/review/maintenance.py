@@ -8,9 +8,8 @@ from node.state.apply.schedule import SCHEDULE
 from node.state.event_values import format_some
 from node.state.model.command import Command
 from node.state.model.command_types import Put, SetMaintenance
-from node.state.publishers import find_followers, has_publisher
 from node.state.state import ServiceState, State
-from node.state.tree import find_pools
+from node.state.tree import find_names_above, find_pools
 from node.util.shell import quote_word
 from node.zone.name import Name, format_name
 from node.zone.zone import sort_names
@@ -21,7 +20,7 @@ def iter_maintenance_warnings(outcome: Outcome) -> Iterator[str]:
     state = outcome.visible
     fqdns = set(_iter_maintained(outcome.intent.steps))
     for fqdn in sort_names(fqdn for fqdn in fqdns if fqdn in state.services):
-        above = [name for name in find_followers(state.whole, fqdn) - fqdns if has_publisher(state, name)]
+        above = {user.definition.fqdn for user in find_names_above(state, state.services[fqdn])} - fqdns
         if not above:
             continue
         services = list(sort_names(name for name in above if name in state.services))

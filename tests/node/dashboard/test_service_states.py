@@ -83,7 +83,7 @@ def test_pool_that_waits_for_a_manual_failback_is_on_hold() -> None:
     site.do(unchecked(WWW, EU, NEW, failback=Failback("manual")))
     site.fail(ONE, TWO)
     site.vote(EU, ONE, up=True)
-    assert health_badge(site.state, site.stored) == ("Pool degraded, 1 up, 1 on hold", "warn")
+    assert health_badge(site.state, site.stored) == ("1 up, 1 on hold", "warn")
     assert "Put back into DNS now" in page(site, SERVICE)
 
 
@@ -156,3 +156,10 @@ def test_home_computes_the_digest_only_to_compare_it(
     monkeypatch.setattr(api.context.cluster, "digest", lambda: (index, digests.pop()))
     assert ("differs from that of" in api.get("/").text) == is_compared
     assert (not digests) == is_compared
+
+
+def test_a_server_that_only_its_pool_has_withdrawn_shows_in_the_badge() -> None:
+    site = Site(EU)
+    site.do(unchecked(WWW, EU))
+    site.fail(ONE)
+    assert health_badge(site.state, site.stored) == ("Pool degraded", "warn")

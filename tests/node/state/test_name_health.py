@@ -226,3 +226,11 @@ def test_a_kept_result_does_not_keep_an_earlier_state_alive() -> None:
     gc.collect()
 
     assert earlier() is None
+
+
+def test_a_pool_that_a_drain_has_made_too_small_degrades_the_names_above_it() -> None:
+    regions = TwoRegions(min_up=2)
+
+    regions.override("drain", EU, EU_1)
+
+    assert regions.health(CUSTOMER).impact == "degraded"

@@ -15,7 +15,7 @@ from node.state.changes.plan_starts import PlanBlocked, find_steps
 from node.state.model.command import BatchCommand
 from node.state.model.command_base import TEXT_CHARACTERS_MAX
 from node.state.model.schedule_types import ReportSchedule, ScheduledChange
-from node.state.schedule import ScheduledPlan, stored_plans
+from node.state.schedule import Schedule, ScheduledPlan, stored_plans
 from node.state.state import Refused, State
 from raft.proposal import Committed
 
@@ -34,13 +34,19 @@ class PlanStarter:
     def __init__(self, cluster: Cluster, monotonic_s: Callable[[], float]) -> None:
         self._cluster = cluster
         self._monotonic_s = monotonic_s
+        self._schedule: Schedule | None = None
+        self._plans: tuple[ScheduledPlan, ...] = ()
+        """The plans of ``_schedule``."""
         self._retries_s: dict[ScheduledChange, float] = {}
         """When each blocked plan is tried again, by its terms."""
 
     async def start_due(self, node: str, now_ms: int) -> None:
         """Start the plans whose time has come, and give up those whose time is over."""
-        state = self._cluster.state
-        due = list(takewhile(lambda plan: plan.terms.from_ms <= now_ms, stored_plans(state.schedule)))
+        schedule = self._cluster.state.schedule
+        if schedule is not self._schedule:  # thousands of rows would hold up the event loop
+            self._plans = await asyncio.to_thread(stored_plans, schedule) if schedule else ()
+            self._schedule = schedule
+        due = list(takewhile(lambda plan: plan.terms.from_ms <= now_ms, self._plans))
         self._retries_s = {plan.terms: self._retries_s.get(plan.terms, 0.0) for plan in due}
         end_s = self._monotonic_s() + _ROUND_S_MAX
 

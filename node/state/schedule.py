@@ -5,9 +5,10 @@ has stored it, and ``ApplySchedule`` then starts it. ``list_plans`` and ``with_n
 """
 
 import hashlib
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from functools import lru_cache
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import wraps
 from typing import NamedTuple
+from weakref import WeakKeyDictionary
 
 import msgspec
 from immutables import Map
@@ -22,8 +23,6 @@ from node.zone.name import ROOT, Name, sort_key
 type Schedule = Map[ScheduleKey, ScheduleRow]
 
 HIDDEN_REFUSAL = "the reason may concern other zones, so ask an administrator"
-_CACHED_SCHEDULES = 8
-"""The State, and the views of some clients."""
 
 
 class ScheduledPlan(NamedTuple):
@@ -39,6 +38,20 @@ class ScheduledPlan(NamedTuple):
     def services(self) -> tuple[Name, ...]:
         """The names of its services, in order."""
         return tuple(change.fqdn for change in self.changes)
+
+
+def _once_per_table[T](build: Callable[[Schedule], T]) -> Callable[[Schedule], T]:
+    """Keep a result for as long as its table lives. A cache of fixed size would lose the State's to those of views."""
+    results: WeakKeyDictionary[Schedule, T] = WeakKeyDictionary()
+
+    @wraps(build)
+    def get(schedule: Schedule) -> T:
+        result = results.get(schedule)
+        if result is None:
+            result = results[schedule] = build(schedule)
+        return result
+
+    return get
 
 
 def make_id(*request: object) -> str:
@@ -63,13 +76,13 @@ def join_rows(rows: Iterable[ScheduleRow]) -> tuple[ScheduledPlan, ...]:
     )
 
 
-@lru_cache(maxsize=_CACHED_SCHEDULES)  # the leader asks twice a second
+@_once_per_table
 def stored_plans(schedule: Schedule) -> tuple[ScheduledPlan, ...]:
     """Return the plans of ``State.schedule``, in the order of their starts."""
     return join_rows(schedule.values())
 
 
-@lru_cache(maxsize=_CACHED_SCHEDULES)
+@_once_per_table
 def rows_by_service(schedule: Schedule) -> Mapping[Name, Sequence[ScheduleRow]]:
     """Return the rows of each service, in the order of their starts."""
     by_service: dict[Name, list[ScheduleRow]] = {}

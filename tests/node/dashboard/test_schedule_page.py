@@ -28,6 +28,12 @@ def test_plan_is_made_after_a_preview(api: Api, sent: dict[str, str], shown: str
     assert "local: &lt;b&gt;move" in api.get("/schedule").text
 
 
+def test_consent_to_an_empty_answer_outlasts_the_preview(api: Api) -> None:
+    preview = send(api, "/schedule", action="drain", endpoints="*/*", from_at=START, allow_empty="on")
+    api.call("POST", "/schedule", data=hidden(preview))
+    assert list_plans(api)[0]["allow_empty"]
+
+
 def test_plan_needs_a_start(api: Api) -> None:
     assert send(api, "/schedule", action="drain", endpoints="192.0.2.10").status_code == 422
 

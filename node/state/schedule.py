@@ -7,7 +7,6 @@ has stored it, and ``ApplySchedule`` then starts it. ``list_plans`` and ``with_n
 import hashlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import wraps
-from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
 import msgspec
@@ -25,7 +24,7 @@ type Schedule = Map[ScheduleKey, ScheduleRow]
 HIDDEN_REFUSAL = "the reason may concern other zones, so ask an administrator"
 
 
-class ScheduledPlan(NamedTuple):
+class ScheduledPlan(msgspec.Struct, frozen=True):
     """The changes that one request has planned. They begin together or not at all."""
 
     terms: ScheduledChange

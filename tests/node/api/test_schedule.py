@@ -125,6 +125,11 @@ def test_service_shows_its_next_maintenance(api: Api, is_running: bool) -> None:
     assert (shown["planned"] if is_running else shown)["reason"] == "in 1"
 
 
+def test_explanation_has_the_next_maintenance(api: Api) -> None:
+    plan_maintenance(api)
+    assert "maintenance planned from 2023-11-14" in api.get("/v1/explain?name=www.example.org").text
+
+
 def test_off_cancels_the_maintenances_in_their_order(api: Api) -> None:
     plan_drain(api, ONE, after_s=60)
     plan_maintenance(api, after_s=5 * HOUR_S)

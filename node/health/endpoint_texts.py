@@ -35,7 +35,7 @@ STATES: Mapping[Reason, StateWords] = {
     "standby": StateWords("◌", "Standby", "info", "other endpoints come first"),
     "flapping": StateWords("◌", "Flapping", "warn", "its verdict changed too often"),
     "waiting": StateWords("◌", "On hold", "warn", "it is up again, but on hold"),
-    "short": StateWords("◌", "Too few up", "warn", "its pool has fewer working servers than its min_up"),
+    "short": StateWords("◌", "Too few up", "warn", "the pool has fewer working servers than its min_up"),
     "drained": StateWords("◌", "Drained", "info", "it is drained"),
     "forced up": StateWords("⚑", "Forced up", "warn", "it is forced up"),
     "forced down": StateWords("⚑", "Forced down", "warn", "it is forced down"),

@@ -84,7 +84,7 @@ def is_plainly_up(stored: ServiceState) -> bool:
     ):
         return False
     for host in stored.hosts.values():
-        if host.unresolved_ms or host.awaits_verdict or not host.addresses:
+        if host.unresolved_ms or host.awaits_verdict or host.is_short or not host.addresses:
             return False
     return not all(map(is_ipv6, published_addresses(stored)))
 

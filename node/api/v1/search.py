@@ -118,7 +118,8 @@ class SearchQuery:
         """Return whether a service can have a match; there may be thousands, so this is fast."""
         if self.network is None or stored.hosts:
             return True
-        return any(map(self._is_in_network, chain(dict(stored.endpoints), stored.service.fallback_keys)))
+        addresses = chain(dict(stored.endpoints), stored.service.fallback_keys, stored.class_addresses.values())
+        return any(map(self._is_in_network, addresses))
 
     def may_match(self, name: Name, node: NameNode) -> bool:
         """Return whether a name can have a match; a zone may have a million, so this is fast."""
@@ -244,6 +245,7 @@ def search(context: ApiContext, query: SearchQuery, failures: Failures) -> Itera
         with failures.isolate(format_name(fqdn)):
             yield from _service_rows(state.services[fqdn], query)
             yield from _fallback_rows(state.services[fqdn], query)
+            yield from _class_address_rows(state.services[fqdn], query)
     zones = [state.zones[name] for name in sort_names(until_cancelled(state.zones))]
     if query.network is None and query.type is None:
         for zone in zones:
@@ -292,6 +294,17 @@ def _fallback_rows(stored: ServiceState, query: SearchQuery) -> Iterator[SearchM
         type_ = _answer_type(stored, addresses, query)
         if query.matches_endpoint(type_, addresses, " ".join((format_name(service.fqdn), key, *addresses))):
             yield _row("endpoint", service.zone, service.fqdn, type_to_text(type_), key, "fallback", stored.ttl)
+
+
+def _class_address_rows(stored: ServiceState, query: SearchQuery) -> Iterator[SearchMatch]:
+    service = stored.service
+    for (class_name, key), address in stored.class_addresses.items():
+        type_ = _answer_type(stored, (address,), query)
+        if query.matches_endpoint(type_, (address,), f"{format_name(service.fqdn)} {address} {class_name}"):
+            note = (
+                f"for {class_name} in place of {key}, {'in DNS' if key in stored.published else 'not in DNS'}"
+            )
+            yield _row("endpoint", service.zone, service.fqdn, type_to_text(type_), address, note, stored.ttl)
 
 
 def _answer_type(stored: ServiceState, addresses: Iterable[str], query: SearchQuery) -> int:

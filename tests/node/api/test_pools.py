@@ -9,6 +9,8 @@ from node.api.v1.zone_files import finding_rows
 from node.zone.name import from_text
 from tests.support.api.fake_cluster import ZONE, Api
 from tests.support.api.findings import ACCEPT, harms_of, warnings_of
+from tests.support.api.forms import hidden
+from tests.support.api.pages import text
 
 EU = "eu.example.org"
 US = "us.example.org"
@@ -177,3 +179,44 @@ def test_a_class_and_its_addresses_are_undone_and_redone_together(api: Api) -> N
         assert response.is_success, response.text
         assert ("lab" in api.cluster.state.classes) == has_class
         assert bool(api.cluster.state.services[from_text(EU)].class_addresses) == has_class
+
+
+# --- status and dashboard -------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("is_marked", "severity"), [(True, "note"), (False, "warning")])
+def test_a_drained_pool_that_nobody_visits_is_only_a_note(api: Api, *, is_marked: bool, severity: str) -> None:
+    put_pool(api, EU, pool=is_marked).raise_for_status()
+    put_outer(api, mode="active-standby").raise_for_status()
+    for address in SERVERS[EU]:
+        api.put(f"/v1/services/{EU}/endpoints/{address}/drain?allow_empty=true", json={}).raise_for_status()
+    problems = api.get("/v1/status").json()["problems"]
+    assert [problem["severity"] for problem in problems if problem["code"] == "no_address"] == [severity]
+
+
+def test_the_form_of_an_endpoint_saves_its_addresses_for_classes(api: Api) -> None:
+    path = f"/services/{EU}/endpoints/192.0.2.1"
+    form = hidden(api.get(path)) | {"action": "save", "class_addresses": "office=10.0.0.1"}
+    assert api.call("POST", path, data=form).is_redirect
+    assert "office: 10.0.0.1" in text(api.get(f"/services/{EU}").text)
+
+
+def test_the_form_of_a_pool_as_an_endpoint_has_no_addresses_for_classes(api: Api) -> None:
+    put_outer(api).raise_for_status()
+    assert "class_addresses" not in api.get(f"/services/{APP}/endpoints/{EU}").raise_for_status().text
+
+
+def test_a_short_pool_says_why_it_is_not_in_dns(api: Api) -> None:
+    put_pool(api, EU, min_up=2).raise_for_status()
+    put_outer(api, mode="active-standby").raise_for_status()
+    api.cluster.vote("192.0.2.1", False, fqdn=from_text(EU))
+    row = api.get(f"/v1/services/{APP}").json()["endpoints"][0]
+    assert row["reason"] == "short"
+    assert "fewer working servers than its min_up" in row["why_not_published"]
+
+
+def test_the_search_finds_the_address_of_a_class(api: Api) -> None:
+    path = f"/v1/services/{EU}/endpoints/192.0.2.1"
+    api.put(path, json={"class_addresses": ["office=10.0.0.1"]}).raise_for_status()
+    (row,) = api.get("/v1/search?q=10.0.0.1").json()["items"]
+    assert row["note"] == "for office in place of 192.0.2.1, in DNS"

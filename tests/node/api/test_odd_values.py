@@ -143,6 +143,11 @@ WRITES = (
     Write("PUT", f"{SERVICE}/endpoints/192.0.2.1/force", {"for_s": 60, "verdict": "up"}),
     Write("PUT", f"{SERVICE}/failover", {"for_s": 60, "to": "192.0.2.2"}),
     Write("PUT", f"{SERVICE}/maintenance", {"from_at": "2030-01-01T00:00:00Z", "for_s": 60}),
+    Write(
+        "POST",
+        "/v1/overrides",
+        {"endpoints": ["s#.example.org/192.0.2.1"], "action": "drain", "from_at": "2030-01-01T00:00:00Z"},
+    ),
     Write("POST", "/v1/overrides", {"endpoints": ["s#.example.org/192.0.2.1"], "action": "drain", "for_s": 60}),
     Write("PUT", f"{RRSET}/TXT", {"rdatas": ["text"], "ttl": 60, "comment": "why"}),
     Write("PUT", f"{RRSET}/A", {"rdatas": ["192.0.2.1"], "ttl": 5, "lease_s": 60}),

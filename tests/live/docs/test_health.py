@@ -17,6 +17,7 @@ EXPECTED = (
     ("Service shop.example.com created", "Service shop.example.com changed", "fall 5"),
     ("Service static.example.com saved", "its addresses remain as records"),
     ("shop.example.com/127.0.0.13 drained", "shop.example.com/127.0.0.12 forced up", "maintenance ended"),
+    ("Drain scheduled from 2099-01-", "shop.example.com/tag:rack7", "power work", "cancelled"),
     ("maintenance ended",),
     ("Service api.example.com created", '"method": "POST"', "ping"),
     ("Service jobs.example.com created", '"lease_s":60'),

@@ -50,6 +50,7 @@ RELATED_PAGES = {
     "record": ("records mail alias", "records"),
     "restore": ("backup", "storage"),
     "run": ("install containers troubleshooting", "configuration"),
+    "schedule": ("patch-server", "service-changes"),
     "service": ("failover health-checks standby", "health service-answers"),
     "settings": ("secondaries", "configuration"),
     "stats": ("statistics", "statistics"),

@@ -38,6 +38,7 @@ from node.dashboard.zones import recheck_delegation, render_zone_page, zone_path
 from node.monitoring.delegations import drop_needless_findings
 from node.state.apply.classes import iter_class_rrsets
 from node.state.model.token_scopes import Need, allows, includes_in_zone
+from node.state.name_health import assess_name
 from node.state.publishers import current_ttl
 from node.state.state import State
 from node.state.zone_defaults import default_ttl
@@ -184,6 +185,8 @@ def _record_badges(state: State, zone: Zone, record: IndexedRecord) -> list[Badg
         return [("Disabled", "")]
     if type_ == ALIAS and not alias_addresses(state, zone, name):
         return [("No addresses", "warn")]
+    if type_ == ALIAS and name in state.aliases and assess_name(state, state.aliases[name]).has_outage:
+        return [("Outage", "bad")]
     leases = (LeaseKey(zone.name, name, type_), LeaseKey(zone.name, name, type_, record.rdata))
     return [("Expires unless renewed", "")] if any(key in state.leases for key in leases) else []
 

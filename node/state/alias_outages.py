@@ -4,8 +4,7 @@ They are made on demand, because a zone may have thousands of ALIAS records abov
 """
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import replace
-from typing import NamedTuple
+from dataclasses import dataclass, replace
 
 from node.state.event_queries import entry_time_ms
 from node.state.outage_history import Outage, find_outages
@@ -15,7 +14,8 @@ from node.util.cancellation import until_cancelled
 from node.zone.name import to_text
 
 
-class AliasLink(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class AliasLink:
     """An ALIAS that leads to a service."""
 
     name: str

@@ -101,6 +101,7 @@ def test_node_token_reads_only_what_nodes_ask(cluster: FakeCluster) -> None:
         "replication-history",
         "stats/node?question=%7B%22now_s%22:1%7D",
         "probe-history?service=www.example.org",
+        "uptime/node?first=www.example.org&last=www.example.org",
     ):
         assert api.get(f"/v1/{path}", headers=bearer("between-nodes")).status_code == 200
     for path in ("/v1/status", "/v1/zones/example.org/file", "/v1/audit", "/zones?scope=local"):

@@ -74,7 +74,7 @@ def test_list_has_the_other_rows(
 @pytest.mark.parametrize(
     ("path", "builder"),
     [
-        ("/", "node.monitoring.service_problems.shared_service_row"),
+        ("/", "node.monitoring.service_problems._shared_row"),
         ("/", "node.dashboard.sentences.entry_lines"),
         ("/services", "node.dashboard.service_pages._describe_trouble"),
         ("/zones", "node.dashboard.zones._list_row"),

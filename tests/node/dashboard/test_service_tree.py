@@ -134,3 +134,13 @@ def test_only_a_service_with_pools_or_names_above_has_the_card() -> None:
 
     assert "Where visitors go" in api.get(f"/services/{APP}").raise_for_status().text
     assert "Where visitors go" not in api.get(f"/services/{OTHER}").raise_for_status().text
+
+
+def test_the_record_of_an_alias_shows_the_outage_of_its_tree() -> None:
+    regions = TwoRegions()
+    regions.fail(EU_1, EU_2)
+    assert ">Outage<" not in Api(FakeCluster(regions.state)).get("/zones/example.com").raise_for_status().text
+
+    regions.fail(US_1, US_2)
+
+    assert ">Outage<" in Api(FakeCluster(regions.state)).get("/zones/example.com").text

@@ -18,7 +18,7 @@ from node.state.texts.events import event_text
 from node.state.zone_view import update_view
 from node.zone.name import from_text
 from node.zone.rrset import A
-from tests.support.state.hosts import COM, HostCluster, pool, unchecked
+from tests.support.state.hosts import COM, HostCluster, pool, record, unchecked
 from tests.support.state.problems import service_and_host_problems
 from tests.support.state.regions import APP, CUSTOMER, EU, EU_1, EU_2, US_1, US_2, TwoRegions
 
@@ -181,3 +181,13 @@ def test_the_events_of_a_name_do_not_call_a_failed_server_of_its_pool_removed() 
 
     event = next(event for event in newest_events(regions.state) if event.subject == f"{APP}.")
     assert event_text(event).startswith(f"{EU_1} withdrawn (no pool, host name or endpoint has it now)")
+
+
+def test_a_line_follows_a_change_that_leaves_the_problems_as_they_are() -> None:
+    regions = TwoRegions(pool=True)
+    regions.fail(EU_1)
+    assert CUSTOMER in lines_of(regions.state)[0].text
+
+    regions.do(record(CUSTOMER, "ALIAS"))
+
+    assert CUSTOMER not in lines_of(regions.state)[0].text

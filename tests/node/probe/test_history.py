@@ -19,6 +19,7 @@ from node.util.faults import Fault, faults
 from node.zone.name import from_text
 from tests.support.probe.probers import run_probers
 from tests.support.probe.virtual_time import ALONE, REFUSED, UP, World, service
+from tests.support.state.regions import APP, CUSTOMER, TwoRegions
 
 WWW = from_text("www.example.test")
 FIRST = "192.0.2.1"
@@ -231,6 +232,23 @@ def test_failed_save_is_retried_when_its_cause_ends(tmp_path, monkeypatch, cause
 
     asyncio.run(run())
     assert rounds == [True, True, False]
+
+
+@pytest.mark.parametrize("has_file_of_aliases", [True, False])
+def test_a_restart_keeps_the_days_also_from_a_release_without_aliases(tmp_path, has_file_of_aliases):
+    state = TwoRegions().state
+    before = Observer()
+    before.watch(100, state)
+    before.restart(tmp_path)
+    if not has_file_of_aliases:
+        (tmp_path / "history" / "aliases").unlink()
+
+    after = Observer(before.now_s)
+    after.restart(tmp_path)
+
+    today = range(20_000, 20_001)
+    assert after.history.read_days(from_text(APP), today) == ((100, 0, 0),)
+    assert after.history.read_days(from_text(CUSTOMER), today) == ((100 if has_file_of_aliases else 0, 0, 0),)
 
 
 def test_prober_records_results():

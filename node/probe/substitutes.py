@@ -52,7 +52,8 @@ class Substitutes:
         if stored is None or probe.is_passive or _can_start_hold(state, probe.fqdn):
             return False
         for number, _ in enumerate(filter(counts, _iter_substitutes(stored, probe.address)), 1):
-            if not stored.service.fail_open.is_too_few(number, len(stored.endpoints)):
+            is_too_few = stored.service.fail_open.is_too_few(number, len(stored.endpoints))
+            if not is_too_few and number >= stored.service.min_up:  # or a restart would move a whole region
                 return True
         return False
 
@@ -85,12 +86,17 @@ def _list_substitutes(stored: ServiceState) -> list[_Substitute]:
 
 
 def _can_start_hold(state: State, fqdn: Name) -> bool:
-    """Return whether a service has a failback or a flap limit, or is a pool of such a service at any depth."""
+    """Return whether a service has a failback or a flap limit, or is a pool of such a service at any depth.
+
+    A service above it with ``min_up`` counts too: it may become short, and is then on hold for those above it.
+    """
     names = [fqdn]
     seen = {fqdn}
     for name in names:
         stored = state.services.get(name)
         if stored is not None and (stored.service.failback.kind != "auto" or stored.service.flap_limit):
+            return True
+        if stored is not None and name != fqdn and stored.service.min_up > 1:
             return True
         outer = [watcher for watcher in state.watchers.get((name, "name"), ()) if watcher not in seen]
         seen.update(outer)

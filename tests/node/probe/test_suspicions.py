@@ -170,6 +170,8 @@ CAREFUL = {
     "only endpoint": [service("www", A)],
     "last IPv4 endpoint": [service("www", A, "2001:db8::1")],
     "pool": [service("www", A, B), service("outer", "www.example.test", C, failback=Failback("manual"))],
+    "pool at its minimum": [service("www", A, B, min_up=2), service("outer", "www.example.test", C)],
+    "pool of a service with a minimum": [service("www", A, B), service("region", "www.example.test", min_up=2)],
     "pool of a pool": [
         service("www", A, B),
         service("region", "www.example.test"),

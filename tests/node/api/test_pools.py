@@ -5,16 +5,22 @@ from typing import Any
 import httpx
 import pytest
 
+from node.api.changed_answers import find_changed_answers
 from node.api.v1.zone_files import finding_rows
+from node.health.service import Endpoint
+from node.state.apply.classes import CLASS
+from node.state.model.class_types import ClientClass
+from node.state.model.command import PutEndpoint
+from node.state.state import ZoneView
+from node.state.zone_view import update_view
 from node.zone.name import from_text
 from tests.support.api.fake_cluster import ZONE, Api
 from tests.support.api.findings import ACCEPT, harms_of, warnings_of
 from tests.support.api.forms import hidden
 from tests.support.api.pages import text
+from tests.support.state.hosts import COM
+from tests.support.state.regions import APP, CUSTOMER, EU, EU_1, US, TwoRegions
 
-EU = "eu.example.org"
-US = "us.example.org"
-APP = "app.example.org"
 SERVERS = {EU: ("192.0.2.1", "192.0.2.2"), US: ("192.0.2.3", "192.0.2.4")}
 
 
@@ -164,6 +170,18 @@ def test_a_preview_shows_the_nearest_pool_of_a_class(api: Api) -> None:
     put_outer(api).raise_for_status()
     keys = {"healthcheck": "none", "endpoints": [EU, US], "prefer": "nearest"}
     assert preview(put_service(api, APP, "?dry_run=true", **keys)) == {(APP, "class office"): list(SERVERS[US])}
+
+
+def test_a_preview_hides_the_classes_of_a_pool_in_another_zone() -> None:
+    cluster = TwoRegions()
+    cluster.do(CLASS.put(ClientClass("office")))
+    before = cluster.state
+    changed = cluster.do(
+        PutEndpoint(from_text(EU), Endpoint(EU_1, class_addresses=("office=10.0.0.1",)))
+    ).changed
+    assert CUSTOMER in {row.name for row in find_changed_answers(before, before, cluster.state, changed)}
+    view = update_view(ZoneView(readable=frozenset([COM])), before)
+    assert find_changed_answers(view, before, cluster.state, changed) == []
 
 
 def test_a_class_and_its_addresses_are_undone_and_redone_together(api: Api) -> None:

@@ -14,7 +14,7 @@ from node.api_types.probes import NodeOutcomes, ProbeOutcome
 from node.cluster.parent_ds import ParentDs
 from node.health.check import Check
 from node.health.flap_damping import Failback, FlapLimit
-from node.health.service import HostName
+from node.health.service import Endpoint, HostName
 from node.imports.zone_backup import ZoneBackup, extract_zone
 from node.probe.permissions import CheckPermissions
 from node.state.apply.classes import CLASS
@@ -29,6 +29,7 @@ from node.state.model.command import (
     Command,
     DeleteService,
     DeleteZone,
+    PutEndpoint,
     PutService,
     PutZone,
     ReportAddresses,
@@ -658,3 +659,14 @@ def test_plans_return_unless_their_time_is_over(api: Api) -> None:
     api.cluster.now_ms += 3000 * HOUR_S
     restore(api, saved)
     assert [plan["id"] for plan in list_plans(api)] == [later["id"]]
+
+
+def test_service_comes_back_without_the_addresses_of_a_deleted_class(api: Api) -> None:
+    endpoint = Endpoint("192.0.2.10", class_addresses=("office=10.0.0.1", "vpn=10.8.0.1"))
+    do(api, CLASS.put(ClientClass("office")), CLASS.put(ClientClass("vpn")), PutEndpoint(WWW, endpoint))
+    saved = back_up(api)
+    delete(api)
+    do(api, CLASS.delete("vpn"))
+    (problem,) = restore(api, saved)["problems"]
+    assert "no longer has the address vpn=10.8.0.1" in problem
+    assert api.cluster.state.services[WWW].class_addresses == {("office", "192.0.2.10"): "10.0.0.1"}

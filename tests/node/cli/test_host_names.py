@@ -1,6 +1,7 @@
 """Host names in commands, problems, metrics and pages."""
 
 import json
+from pathlib import Path
 
 import pytest
 
@@ -235,3 +236,15 @@ def test_pages_of_a_name_without_an_address(run_commands: RunCommands, cluster: 
     assert "not confirmed" not in page
     assert "A CNAME" in form
     assert "see host names" not in form
+
+
+def test_one_file_brings_a_class_and_the_addresses_for_it(run_commands: RunCommands, tmp_path: Path) -> None:
+    file = tmp_path / "pool.toml"
+    file.write_text(
+        '[[services]]\nfqdn = "eu.example.org"\nzone = "example.org"\nhealthcheck = "none"\n'
+        'endpoints = [{ address = "192.0.2.1", class_addresses = ["lab=10.0.0.1"] }]\n'
+        '[[classes]]\nname = "lab"\nnetworks = ["10.0.0.0/8"]\n'
+    )
+    applied, shown = run_commands(f"apply --config {file} --yes", "service show eu.example.org")
+    assert applied.code == 0, applied
+    assert "192.0.2.1 for classes: lab=10.0.0.1" in shown.out

@@ -3,16 +3,20 @@
 import asyncio
 import socketserver
 import threading
+from unittest.mock import Mock
 
 import dns.message
 import dns.name
 import dns.rcode
 import dns.rrset
 import pytest
+from msgspec import convert
 
+from node.api_types.services import ServiceRow
 from node.cli.output import Printer
 from node.cli.terminal import Terminal
-from node.migrate.compare import _answer, _Server, _show_differences, _Variation
+from node.migrate.compare import _answer, _read_variations, _Server, _show_differences, _Variation
+from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.cli.results import RunCommands
 from tests.support.ports import free_port
 
@@ -88,3 +92,18 @@ def test_cluster_without_zones_is_no_success(run_commands: RunCommands) -> None:
 )
 def test_lowered_ttl_is_no_difference(ttl_min: int, theirs: int, ours: int, is_allowed: bool) -> None:
     assert _Variation(ttl_min=ttl_min).allows_ttls(theirs, ours) == is_allowed
+
+
+def test_names_above_a_weighted_pool_are_sampled(cluster: FakeCluster) -> None:
+    api = Api(cluster)
+    services = {
+        "eu": {"endpoints": ["192.0.2.1", "192.0.2.2"], "selection": "weighted"},
+        "region": {"endpoints": ["eu.example.org"]},
+        "app": {"endpoints": ["region.example.org", "www.example.org"]},
+    }
+    for label, keys in services.items():
+        api.put(f"/v1/services/{label}.example.org", json=keys | {"healthcheck": "none"}).raise_for_status()
+    session = Mock()
+    session.client.read_items.return_value = convert(api.get("/v1/services").json()["items"], list[ServiceRow])
+    variations = _read_variations(session)
+    assert {name[0].decode() for name in variations if variations[name].is_weighted} == set(services)

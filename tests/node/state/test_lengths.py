@@ -19,10 +19,11 @@ from node.imports.zone_backup import ZoneBackup
 from node.imports.zone_restore import ZoneRestore
 from node.state import snapshot
 from node.state.all_kinds import KINDS
+from node.state.apply.classes import CLASS
 from node.state.changes import plan
 from node.state.machine import apply
 from node.state.memory import added_bytes, zone_bytes
-from node.state.model.class_types import DeleteClassMap
+from node.state.model.class_types import ClientClass, DeleteClassMap
 from node.state.model.command import (
     BatchCommand,
     ChangeZone,
@@ -105,6 +106,8 @@ FURTHER_COMMANDS = (
         **LOOKUPS,
     ),
     PutEndpoint(WWW, Endpoint(HOST, probe_from=("ns1",), tags=("a",)), **LOOKUPS),
+    CLASS.put(ClientClass("lab")),
+    PutEndpoint(WWW, Endpoint("192.0.2.1", class_addresses=("lab=10.0.0.1",))),
     PutZone(OTHER, SETTINGS, (replace(RECORDS, name=OTHER),), limited=(OTHER,), **LOOKUPS),
     StageImport("four", OTHER, 0, (DeleteRRset(OTHER, A),)),
     CommitImport(OTHER, "four", 1, limited=(OTHER,), **LOOKUPS),

@@ -62,7 +62,7 @@ from node.state.model.quota_types import Quota
 from node.state.model.secondary_types import FinishRefresh, FollowCatalog, SecondaryZone
 from node.zone.catalog import Catalog, version_rrset
 from node.zone.lease import LeaseKey
-from node.zone.name import Name, from_text, to_text
+from node.zone.name import Name, format_name, from_text, to_text
 from node.zone.rrset import RRset
 from tests.support.kind_examples import EXAMPLES
 from tests.support.releases.files import KEYRING
@@ -161,6 +161,51 @@ def record_selection() -> Recorder:
         log.try_each(*(SetOverrides((endpoint,), "drain") for endpoint in endpoints))
         drain_all = SetOverrides(tuple(endpoints), "drain")
         log.try_each(drain_all, Entry(drain_all, log.now_ms, allow_empty=True))
+    return log
+
+
+def record_pools() -> Recorder:
+    """Record trees with random settings: their servers fail and are drained, also in a maintenance at the top."""
+    log = _seeded()
+    chance = random.Random(1)
+    top, middle, *pools = (from_text(label, ZONE) for label in ("top", "middle", "eu", "us"))
+    class_name = EXAMPLES["class"].spec.name
+    servers = [
+        EndpointKey(pool, f"192.0.{number}.{last}") for number, pool in enumerate(pools) for last in (1, 2)
+    ]
+
+    def put_pool(fqdn: Name) -> PutService:
+        endpoints = tuple(
+            Endpoint(
+                key.address, class_addresses=(f"{class_name}=10{key.address[3:]}",) * chance.choice((0, 0, 1))
+            )
+            for key in servers
+            if key.fqdn == fqdn
+        )
+        keys = chance.choice(
+            ({}, {"selection": "weighted"}, {"when_down": "fallback", "fallback": ("192.0.2.99",)})
+        )
+        marks = {"pool": chance.random() < 0.7, "min_up": chance.choice((1, 2))}
+        return PutService(Service(fqdn, ZONE, Check("tcp", 80), endpoints, **keys, **marks))
+
+    def put_outer(fqdn: Name, *inner: Name, **keys: Any) -> PutService:
+        endpoints = tuple(
+            Endpoint(unvalidated(format_name(name)), priority=place) for place, name in enumerate(inner, 1)
+        )
+        return PutService(Service(fqdn, ZONE, NO_CHECK, endpoints, mode="active-standby", **keys))
+
+    log.require(_put(rrset("top", "HTTPS", "1 . ipv4hint=auto")))
+    for _ in range(12):
+        failback = chance.choice((Failback(), Failback("manual"), Failback("after", 10_000)))
+        log.do(*map(put_pool, pools), put_outer(middle, pools[0], pool=True))
+        log.do(put_outer(top, middle, pools[1], failback=failback))
+        for up_share in (1.0, 0.6, 0.3, 0.8):
+            log.now_ms += 5_000
+            votes = tuple(HealthVote(key.fqdn, key.address, chance.random() < up_share) for key in servers)
+            log.do(*(CastVotes(node, votes) for node in _NODES), ApplySchedule(log.now_ms))
+            log.try_each(SetOverrides(tuple(servers[:1]), "drain"), SetOverrides(tuple(servers[:2]), "drain"))
+            log.do(SetMaintenance(top, chance.random() < 0.4))
+        log.try_each(KINDS["class"].delete(class_name))
     return log
 
 

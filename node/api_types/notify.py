@@ -6,12 +6,12 @@ import msgspec
 from msgspec import Struct
 
 from node.api_types.field_types import Source, Timestamp, doc
-from node.state.terms import Severity
+from node.state.terms import Alerts, Severity
 
 ReceiverCondition = Literal["new", "unused", "ok", "failing", "alert_lost", "unreadable"]
 
 
-class NotifyStatus(Struct):
+class NotifyStatus(Struct, kw_only=True):
     """A notification receiver without its secrets, and its progress."""
 
     name: str
@@ -34,6 +34,7 @@ class NotifyStatus(Struct):
     last_at: Timestamp
     node: str
     detail: str
+    alerts: Annotated[Alerts | None, doc("how it hears of failures; null if it is unreadable")] = None
 
 
 class ReceiverTest(msgspec.Struct):

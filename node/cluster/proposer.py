@@ -31,6 +31,7 @@ from node.state.model.command import (
     encode,
 )
 from node.state.model.command_types import ApplySchedule, KeepSignatures, NoteDs, ReportPush, WithdrawVotes
+from node.state.model.incident_types import ReportIncident
 from node.state.state import Accepted, Refused
 from raft.proposal import Committed, NotCommitted, Outcome, Unknown
 
@@ -45,6 +46,7 @@ NOT_DEDUPLICATED = (
     ExpireLeases,
     ApplySchedule,
     ReportAddresses,
+    ReportIncident,
     ReportPush,
     RestorePieces,
     Seed,

@@ -1,4 +1,4 @@
-"""Home: open problems, the checklist of the first start, totals, services and recent activity."""
+"""Home: open incidents and problems, the checklist of the first start, totals, services and recent activity."""
 
 import asyncio
 import heapq
@@ -19,6 +19,7 @@ from node.api_types.problems import StatusProblem
 from node.api_types.services import ServiceSummary
 from node.api_types.status import ClusterStatus
 from node.dashboard.badges import frozen_badge, health_badge, is_unchecked, rank_service
+from node.dashboard.banners import BANNERS_SHOWN, ProblemBanner
 from node.dashboard.layout import as_sentence, find_names, page, render_page, url_part
 from node.dashboard.page_wording import word_for_page
 from node.dashboard.sentences import activity_lines
@@ -41,7 +42,8 @@ from node.util.text import pluralize
 
 SERVICES_SHOWN = 8
 ACTIVITY_SHOWN = 8
-PROBLEMS_SHOWN = 100
+_INCIDENT_CODES = ("endpoint_down", "service_down", "fail_open")
+"""The status has merged those of these problems that have one cause."""
 _TONES = {"critical": "bad", "warning": "warn", "note": "info"}
 _COUNTED_AS: dict[Condition, str] = {
     "up": "healthy",
@@ -78,20 +80,6 @@ _PAGES_OF_COMMANDS = {
 """The page that replaces a problem's suggested command, by the second word of that command."""
 
 
-@dataclass(frozen=True, slots=True)
-class ProblemBanner:
-    """A problem with its cause, and a link to the page for the next step."""
-
-    tone: str
-    title: str
-    text: str
-    cause: str
-    since_at: str | None
-    command: str
-    button: str
-    path: str
-
-
 @page("/", accepts_zone_scopes=True)
 async def get_home(context: ApiContext, request: Request) -> Reply:
     """Show the state of the cluster. A client that may read only some zones is sent to their list."""
@@ -121,6 +109,7 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
         services = list(state.services.values())
         status.services = list_remarkable_services(state, request.failures)
         banners = _iter_banners(state, status, find_names(context, request))
+        shown = list(islice(banners, BANNERS_SHOWN))
         return render_page(
             "home.html.j2",
             context,
@@ -132,7 +121,8 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
             range=chosen,
             traffic=summarize(charted),
             last_hour=summarize(last_hour),
-            problems=list(islice(banners, PROBLEMS_SHOWN)),
+            incidents=[banner for banner in shown if banner.is_incident],
+            problems=[banner for banner in shown if not banner.is_incident],
             has_more_problems=any(banners),
             services=_service_rows(context, services, is_frozen=bool(status.frozen)),
             service_count=len(services),
@@ -205,7 +195,7 @@ def _iter_banners(state: State, status: ClusterStatus, names: set[str]) -> Itera
         title = ""
         text = as_sentence(word_for_page(problem.text), names)
         cause = ""
-        if service is not None and problem.code in ("endpoint_down", "service_down", "fail_open"):
+        if service is not None and problem.code in _INCIDENT_CODES:
             title, text, cause = _describe_failure(problem, service)
         # The node and each of its services report this long advice.
         if has_ping_advice:
@@ -214,7 +204,15 @@ def _iter_banners(state: State, status: ClusterStatus, names: set[str]) -> Itera
         target = _next_page(problem, _find_service(problem, fqdns), is_zone=problem.subject in zones)
         command = "" if " ".join(problem.next[1:]).startswith(target.commands) else format_command(problem.next)
         yield ProblemBanner(
-            _TONES[problem.severity], title, text, cause, problem.since_at, command, target.button, target.path
+            _TONES[problem.severity],
+            text,
+            target.button,
+            target.path,
+            title,
+            cause,
+            problem.since_at,
+            command,
+            is_incident=problem.code in _INCIDENT_CODES,
         )
 
 

@@ -11,7 +11,7 @@ from node.api.http.http_types import Reply, Request
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.v1.notify import RECEIVERS, delete_notify, patch_notify, put_notify, send_test
 from node.api_types.field_types import Row
-from node.config.schema import RECEIVER_KEYS, NotifyTable
+from node.config.schema import RECEIVER_KEYS, NotifyTable, default_alerts
 from node.dashboard.layout import form, page, render_page
 from node.dashboard.object_forms import fields_by_name, find_edited, read_action, read_with_secrets
 from node.dashboard.preview import call_api
@@ -19,6 +19,7 @@ from node.dashboard.receiver_forms import RECEIVER_FORMS, find_form_key
 from node.dashboard.results import redirect_after
 from node.state.apply.sealed_tables import RECEIVER
 from node.state.model.command_types import purpose
+from node.util import format_rules
 from node.util.fields import keys_of
 from node.zone.dnssec.keys import CannotDecrypt
 
@@ -42,6 +43,7 @@ def _render_receivers(context: ApiContext, request: Request, tested: str = "") -
     if edited and request.identity.has_scope("cluster:admin"):
         with suppress(Problem):  # it is in the file, or its row says what is wrong
             present = _decrypt(context, edited["name"])
+    present["alerts"] = edited["alerts"] if edited else "incidents"
     return render_page(
         "receivers.html.j2",
         context,
@@ -59,6 +61,7 @@ def _render_receivers(context: ApiContext, request: Request, tested: str = "") -
         present={name: value for name, value in present.items() if keys_of(NotifyTable)[name].key.public},
         is_signed=bool(present.get("secret")),
         has_password=bool(present.get("password")),
+        has_incidents=format_rules.has_incidents(context.state().format),
     )
 
 
@@ -110,6 +113,8 @@ def _read_receiver(request: Request, *, is_new: bool) -> Row:
 def _read_changes(request: Request, present: Row) -> Row:
     """Return the keys that a form changes; None removes one. An empty secret stays as it is. Raises ``Problem``."""
     body = _read_receiver(request, is_new=False)
+    # Without the key, the choice that the form shows would change with the patterns.
+    present = {"alerts": default_alerts(body["type"], body.get("events", ["*"])), **present}
     changes = {}
     for name, field in fields_by_name(NotifyTable, body["type"], RECEIVER_KEYS).items():
         if field.key.is_id:

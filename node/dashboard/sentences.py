@@ -22,6 +22,7 @@ EVENTS_READ_MAX = 5000
 
 _DETAIL_KINDS = (
     "vote.",
+    "incident.",
     "lease.",
     "push.succeeded",
     "user.logged_",

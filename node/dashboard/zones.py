@@ -16,6 +16,7 @@ from node.api_types.builders.zones import zone_row
 from node.api_types.field_types import Row
 from node.api_types.times import format_time
 from node.dashboard.badges import parent_badges, signing_badges, source_badges
+from node.dashboard.banners import list_own_incidents
 from node.dashboard.layout import page, render_page, url_part
 from node.dashboard.paging import read_page
 from node.monitoring.delegations import delegation_status
@@ -23,7 +24,7 @@ from node.state.changes.audit_filter import zones_of_entry
 from node.state.changes.audit_log import iter_newest
 from node.state.model.token_scopes import Need, allows, includes_in_zone
 from node.state.name_servers import is_internal
-from node.state.state import AuditEntry, State
+from node.state.state import AuditEntry, State, ZoneView
 from node.state.zone_queries import is_read_only, parent_zone
 from node.state.zone_view import find_readable_entry
 from node.util.cancellation import until_cancelled
@@ -66,6 +67,7 @@ def _zones_page(context: ApiContext, request: Request) -> Response:
             format_name,
         ),
         total=len(state.zones),
+        incidents=list_own_incidents(state) if isinstance(state, ZoneView) else None,
     )
 
 

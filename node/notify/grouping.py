@@ -9,7 +9,7 @@ from itertools import groupby
 
 from node.api_types.problem_summary import group_services
 from node.notify.settings import Mail, Receiver
-from node.state.notification import Notification, event_name, event_phase
+from node.state.notification import Notification, event_name, event_phase, event_severity
 from node.state.state import Event
 
 OUTAGE_EVENTS = (
@@ -41,6 +41,9 @@ def group_events(cluster: str, events: Sequence[Event]) -> Iterator[Notification
     for (name, _), similar in groupby(events, _topic):
         if name == _OUTAGE:
             yield from _group_outage(cluster, sorted(similar, key=_importance))
+        elif name == "incident.active":  # the first one is the title of a chat message
+            ordered = sorted(similar, key=lambda event: event_severity(event) != "critical")
+            yield from (Notification(cluster, event) for event in ordered)
         else:
             yield from (Notification(cluster, event) for event in similar)
 

@@ -3,8 +3,11 @@
 from collections.abc import Collection, Mapping
 from urllib.parse import quote
 
+from node.state.incident_values import find_main_name
+from node.state.notification import is_incident
 from node.state.state import Event, State
 from node.state.texts.titles import find_service
+from node.zone.name import from_text
 
 
 def make_link(dashboards: Mapping[str, str], reachable: Collection[str], state: State, event: Event) -> str:
@@ -21,6 +24,9 @@ def make_link(dashboards: Mapping[str, str], reachable: Collection[str], state: 
 def _find_page(state: State, event: Event) -> str:
     if find_service(state, event) is not None:
         return f"/services/{quote(event.data['service'].removesuffix('.'), safe='')}"
+    if is_incident(event):
+        name = find_main_name(event.data)
+        return f"/services/{quote(name, safe='')}" if from_text(name or ".") in state.services else "/"
     if event.number >= 0:
         return f"/activity?at={event.index}"
 

@@ -2,6 +2,7 @@
 
 The end of a problem is muted only if its beginning was. If the beginning is no longer known, the end is sent.
 A recovery during a hold for flapping ends nothing: the state machine reports it again when the hold is over.
+Whether an incident replaces an event differs between receivers, so for that only the beginnings are noted here.
 """
 
 from math import inf
@@ -13,7 +14,8 @@ from node.state.state import Event, State
 
 MuteReason = Literal["maintenance", "drained", "first_verdict", "service_down", "repeated", "flapping"]
 ABOUT_RECEIVERS = ("notification.failed", "notification.abandoned")
-_MAY_BE_MUTED = (*OUTAGE_EVENTS, *ABOUT_RECEIVERS, "endpoint.left", "vote.cast", "vote.withdrawn")
+REPLACED_BY_INCIDENTS = (*OUTAGE_EVENTS, "endpoint.left")
+_MAY_BE_MUTED = (*REPLACED_BY_INCIDENTS, *ABOUT_RECEIVERS, "vote.cast", "vote.withdrawn")
 _REPETITION_MS = 3_600_000
 
 
@@ -26,6 +28,10 @@ class MutedEvents:
         """By the number of the event."""
         self._open: dict[tuple[str, str], MuteReason | None] = {}
         """Why each problem that has not ended is muted, by ``incident_key``; None if it was sent."""
+        self._open_since: dict[tuple[str, str], tuple[int, ...]] = {}
+        """The log indexes at which each problem in ``_open`` was sent, or sent again."""
+        self._beginnings: dict[int, tuple[int, ...]] = {}
+        """The same for the problems that have ended, by the number of the end."""
         self._flapping: set[tuple[str, str]] = set()
         """The problems in ``_open`` that a hold has kept from ending."""
         self._wholly_down: set[tuple[str, str]] = set()
@@ -39,27 +45,31 @@ class MutedEvents:
             self._read_events(state)
         return self._reasons.get(number)
 
+    def find_beginnings(self, state: State, number: int, event: Event) -> tuple[int, ...]:
+        """Return the log indexes at which the alert of an event began; 0 if that is no longer known."""
+        if self._next != state.events_next:
+            self._read_events(state)
+        return self._beginnings.get(number, (0,)) if event_phase(event) == "resolved" else (event.index,)
+
     def _read_events(self, state: State) -> None:
         if self._next > state.events_next:  # the State was replaced by one with fewer events
             self._next = 0
             self._reasons.clear()
             self._open.clear()
+            self._open_since.clear()
+            self._beginnings.clear()
             self._flapping.clear()
             self._wholly_down.clear()
             self._failed_at_ms.clear()
 
-        first = first_number(state)
-        older = []
-        if self._next < first:
-            older = sorted(number for number in state.older_events if number >= self._next)
-        for number in (*older, *range(max(self._next, first), state.events_next)):
+        for number in list_numbers_since(state, self._next):
             event = find_event(state, number)
             if event and event_name(event) in _MAY_BE_MUTED and (reason := self._follow(state, number, event)):
                 self._reasons[number] = reason
         self._next = state.events_next
 
-        if len(self._reasons) > 2 * (len(state.events) + len(state.older_events)):
-            self._reasons = {number: why for number, why in self._reasons.items() if find_event(state, number)}
+        self._reasons = _without_dropped(state, self._reasons)
+        self._beginnings = _without_dropped(state, self._beginnings)
 
     def _follow(self, state: State, number: int, event: Event) -> MuteReason | None:
         """Note the beginning or end of a problem; return why the event is muted."""
@@ -69,7 +79,7 @@ class MutedEvents:
         phase = event_phase(event)
         key = incident_key(event)
         if phase == "resolved":
-            return self._end(event)
+            return self._end(number, event)
         if (
             event.data.get("cause") == "maintenance_ended"
             and self._open.get(key, "maintenance") != "maintenance"
@@ -92,6 +102,8 @@ class MutedEvents:
             return "flapping"
         if phase == "problem" and not was_sent:
             self._open[key] = reason
+        if phase == "problem" and reason in (None, "service_down"):
+            self._open_since[key] = (*self._open_since.get(key, ()), event.index)
         if event.kind == "service.down" and reason is None and "family" not in event.data:
             self._wholly_down.add(key)
         return reason
@@ -107,7 +119,7 @@ class MutedEvents:
         # The times come from different nodes, so the previous one may lie in the future.
         return "repeated" if abs(event.at_ms - previous_ms) < _REPETITION_MS else None
 
-    def _end(self, event: Event) -> MuteReason | None:
+    def _end(self, number: int, event: Event) -> MuteReason | None:
         fail_open = ("service.fail_open_ended", event.subject)
         if event.kind == "service.up" and self._open.get(fail_open) == "service_down":
             self._open[fail_open] = None  # the title of this event says that fail-open continues
@@ -120,6 +132,8 @@ class MutedEvents:
             self._flapping.add(key)
             return "flapping"
 
+        if key in self._open_since:
+            self._beginnings[number] = self._open_since.pop(key)
         self._flapping.discard(key)
         self._wholly_down.discard(key)
         return reason
@@ -129,6 +143,20 @@ class MutedEvents:
         following = find_event(state, number + 1)
         goes_down = following is not None and (following.kind, following.subject) == ("service.down", service)
         return goes_down or ("service.up", service) in self._open
+
+
+def _without_dropped[T](state: State, by_number: dict[int, T]) -> dict[int, T]:
+    """Forget the events that the State has dropped, once they are many."""
+    if len(by_number) <= 2 * (len(state.events) + len(state.older_events)):
+        return by_number
+    return {number: value for number, value in by_number.items() if find_event(state, number)}
+
+
+def list_numbers_since(state: State, since: int) -> list[int]:
+    """Return the numbers of the events that the State still has, from ``since`` on."""
+    first = first_number(state)
+    older = sorted(number for number in state.older_events if number >= since) if since < first else []
+    return [*older, *range(max(since, first), state.events_next)]
 
 
 def find_event(state: State, number: int) -> Event | None:

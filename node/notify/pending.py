@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from itertools import islice, takewhile
 from typing import NamedTuple
 
-from node.notify.muting import find_event, first_number
+from node.notify.muting import find_event, first_number, list_numbers_since
 from node.state.notification import event_severity, local_event
 from node.state.state import Event, ReceiverProgress, State
 
@@ -124,14 +124,12 @@ class PendingEvents:
         if event is not None:
             key = _order_key(event)
             self._by_key.setdefault(key, deque()).append(run.last)
-            if event_severity(event) == "critical":
+            if event_severity(event) == "critical" or "was_down" in event.data:  # the latter ends a page
                 self._critical.append((run.last, key))
 
     def _read(self, state: State, is_wanted: Callable[[int, Event], bool]) -> None:
         since = max(self._read_until, self._progress.next)
-        first = first_number(state)
-        older = sorted(number for number in state.older_events if number >= since) if since < first else []
-        for number in (*older, *range(max(since, first), state.events_next)):
+        for number in list_numbers_since(state, since):
             if number > since:
                 self._add(_Run(number - 1, number - since, is_exact=False), None)
             event = find_event(state, number)

@@ -7,6 +7,7 @@ Finding them takes two steps. ``find_failing_trees`` does the work that is the s
 once for all its ALIAS records. ``select_faults`` keeps what concerns the names of one client or receiver.
 """
 
+import hashlib
 from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Literal, NamedTuple
 
@@ -26,6 +27,7 @@ from node.zone.name import Name
 
 Outage = Literal["whole", "ipv4", "partial", "fallback"]
 """What an outage is like. With ``partial``, the answer has dead addresses beside working ones."""
+FAULT_ID_BYTES = 8
 FaultKey = tuple[Name, str]
 """A service and its failed server, or a name and an empty text for its outage."""
 
@@ -60,6 +62,11 @@ class Fault(NamedTuple):
     def key(self) -> FaultKey:
         """What identifies the fault while it lasts."""
         return self.name, self.server
+
+    @property
+    def id(self) -> bytes:
+        """A hash of the ``key``, by which a stored incident knows the fault."""
+        return hashlib.blake2b(self.name + self.server.encode(), digest_size=FAULT_ID_BYTES).digest()
 
 
 @cache_on_argument

@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 
 from node.state.endpoints import iter_endpoints
-from node.state.incident_faults import Fault
+from node.state.incident_faults import FAULT_ID_BYTES, Fault
 from node.state.state import State
 
 _Link = Hashable
@@ -25,8 +25,11 @@ def group_faults(
     The result begins with one list for each of the ``open_groups``, with the faults that join it. It may be empty.
     A fault that fits several joins the first one.
     """
-    if not faults or (len(faults) == 1 and not open_groups):  # the usual cases need no look at all services
-        return [*([] for _ in open_groups), *([fault] for fault in faults)]
+    # The usual cases need no look at all services.
+    if not faults:
+        return [[] for _ in open_groups]
+    if not open_groups and len({tree.top for fault in faults for tree in fault.trees}) == 1:
+        return [sorted(faults, key=lambda fault: fault.key)]
 
     links = _find_links(state, [*faults, *(fault for group in open_groups for fault in group)])
     waiting: dict[_Unit, list[Fault]] = defaultdict(list)
@@ -49,6 +52,16 @@ def group_faults(
 
     groups = [collect(map(_unit_of, group)) for group in open_groups]
     return groups + [collect([unit]) for unit in list(waiting) if unit in waiting]
+
+
+def pack_ids(faults: Iterable[Fault]) -> bytes:
+    """Return the IDs of the faults, as an ``Incident`` stores them."""
+    return b"".join(sorted(fault.id for fault in faults))
+
+
+def unpack_ids(packed: bytes) -> list[bytes]:
+    """Return the IDs that ``pack_ids`` has packed."""
+    return [packed[start : start + FAULT_ID_BYTES] for start in range(0, len(packed), FAULT_ID_BYTES)]
 
 
 def _unit_of(fault: Fault) -> _Unit:

@@ -4,16 +4,18 @@ Only the first items of each list are kept, so the size does not depend on the n
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from node.state.apply.health_events import vote_values
+from node.state.endpoints import iter_voted_endpoints
 from node.state.event_values import LISTED_MAX, list_values
 from node.state.incident_faults import FailingTree, Fault
-from node.state.publishers import published_addresses
-from node.state.state import EndpointState, State
+from node.state.name_health import assess_name
+from node.state.publishers import find_publisher, published_addresses
+from node.state.state import EndpointState, ServiceState, State
 from node.state.terms import Severity
-from node.state.tree import find_sites
-from node.zone.name import Name, format_name
+from node.state.tree import find_sites, iter_services
+from node.zone.name import Name, format_name, from_text
 
 _SAMPLE_MAX = 100
 """The number of servers that are asked for the reason of their failure."""
@@ -35,12 +37,14 @@ def describe_faults(state: State, faults: Sequence[Fault]) -> dict[str, str]:
             Fault(cause.service, cause.key, cause.site, [], False) for tree in down for cause in tree.servers
         ]
 
-    values = {"severity": severity_of(faults)}
+    values: dict[str, str] = {"severity": severity_of(faults)}
     down_names = {fault.name for fault in outages}
     values |= _name_values("down", [name for tree in down for name in tree.names if name in down_names])
     kinds = {tree.outage for tree in down if tree.outage}
     if len(kinds) == 1:
         values["outage"] = kinds.pop()
+    if down and all(_has_only_failed_endpoints(state.services.get(tree.top)) for tree in down):
+        values["cause"] = "all_endpoints"
     values |= _name_values("served", [name for tree in served for name in tree.names])
     values |= _server_values(state, servers)
 
@@ -49,6 +53,36 @@ def describe_faults(state: State, faults: Sequence[Fault]) -> dict[str, str]:
         values |= _site_values("sites", sorted(failed_sites))
         values |= _site_values("sites_in_use", _find_other_sites(state, served, failed_sites))
     return values
+
+
+def describe_end(state: State, worst_values: Mapping[str, str]) -> dict[str, str]:
+    """Return the description of an incident that has ended, with ``recovered`` if its servers are known to be up.
+
+    They may have been drained or deleted instead. Of a large incident, the description has too few to tell.
+    """
+    names = f"{worst_values.get('down', '')} {worst_values.get('served', '')}".split()
+    publishers = [publisher for name in names if (publisher := find_publisher(state, from_text(name)))]
+    services = [stored for publisher in publishers for stored in iter_services(state, publisher)]
+    verdicts = {
+        (endpoint.key, row.verdict) for stored in services for endpoint, row in iter_voted_endpoints(stored)
+    }
+    servers = worst_values.get("servers", "").split()
+    has_recovered = (
+        str(len(servers)) == worst_values.get("servers_count")
+        and all((key, "up") in verdicts and (key, "down") not in verdicts for key in servers)
+        and len(publishers) == len(names)
+        and all(assess_name(state, publisher).impact in ("served", "degraded") for publisher in publishers)
+    )
+    return {**worst_values, "recovered": "true"} if has_recovered else dict(worst_values)
+
+
+def _has_only_failed_endpoints(stored: ServiceState | None) -> bool:
+    return stored is not None and {row.verdict for _, row in stored.endpoints} == {"down"}
+
+
+def find_main_name(values: Mapping[str, str]) -> str:
+    """Return the best-known name in the result of ``describe_faults``; empty if it has none."""
+    return (values.get("down") or values.get("served", "")).partition(" ")[0]
 
 
 def _list_trees(faults: Iterable[Fault]) -> list[FailingTree]:

@@ -20,6 +20,9 @@ SigningStep = Literal[
 DeliveryWord = Literal["idle", "synced", "partial", "behind", "failing", "paused"]
 
 
+Alerts = Literal["incidents", "events"]
+"""How a receiver hears of failed servers and services."""
+
 QuotaKind = Literal["zone", "client"]
 
 UNWRITABLE = "unwritable"

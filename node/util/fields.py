@@ -171,6 +171,8 @@ class Field:
     def choices(self) -> tuple[str, ...]:
         """The possible words, if there is a fixed set."""
         kind, _ = _written_type(self.annotation)
+        if get_origin(kind) in (Union, UnionType) and get_args(kind)[1:] == (NoneType,):
+            kind = get_args(kind)[0]
         return get_args(kind) if get_origin(kind) is Literal else ()
 
     @property

@@ -21,7 +21,8 @@ from node.state.model.command_types import ClearOverrides, EndHolds, EndpointKey
 from node.state.state import Accepted, ServiceState
 from node.zone.name import Name, format_name, from_text
 from tests.incidents.cluster import OBSERVED, IncidentCluster, now_s, wall_ms
-from tests.support.state.hosts import LB, NODES, pool
+from tests.support.state.hosts import LB, NODES, alias, pool, unchecked
+from tests.support.state.regions import APP, CUSTOMER, EU, EU_1, EU_2, US, US_1
 
 SERVICES = ("www.example.org", "api.example.org")
 LB_ADDRESSES = ("192.0.2.11", "192.0.2.12", "192.0.2.13")
@@ -54,18 +55,22 @@ def fail_services(cluster: IncidentCluster, numbers: range) -> None:
 class ServiceSteps:
     """Servers fail and recover, host names change, and operators act."""
 
+    services = SERVICES
+    move_chance = 0.1
+    """The chance that a step turns to another service. Faults need several steps on one."""
+
     def __init__(self, cluster: IncidentCluster, random: Random) -> None:
         self._cluster = cluster
         self._random = random
         self._dead: set[str] = set()
         self._lb_addresses = LB_ADDRESSES[:1]
-        self._fqdn = from_text(SERVICES[0])
+        self._fqdn = from_text(self.services[0])
 
     def take(self) -> str | None:
         if not self._cluster.majority:
             return None
-        if self._random.random() < 0.1:  # faults need several steps on one service
-            self._fqdn = from_text(self._random.choice(SERVICES))
+        if self._random.random() < self.move_chance:
+            self._fqdn = from_text(self._random.choice(self.services))
         if self._fqdn not in self._cluster.state.services:
             return self._define()
 
@@ -103,7 +108,7 @@ class ServiceSteps:
         choice = self._random.choice
         endpoints = choice(ENDPOINT_LISTS)
         settings = {
-            "mode": choice(("active-active", "active-passive")),
+            "mode": choice(("active-active", "active-standby")),
             "fail_open": choice((FailOpen(0), FailOpen(1, "endpoints"), FailOpen(2, "endpoints"))),
             "failback": choice((Failback(), Failback("manual"), Failback("after", 10_000))),
             "flap_limit": choice((None, FlapLimit(changes=3, per_ms=60_000, hold_ms=10_000))),
@@ -197,6 +202,44 @@ class ServiceSteps:
     def _report_addresses(self, fqdn: Name) -> None:
         for node in self._cluster.majority:
             self._cluster.commit(ReportAddresses(node, (AddressReport(fqdn, LB, self._lb_addresses),)))
+
+
+class TreeSteps(ServiceSteps):
+    """The same for two pools below a name that has an ALIAS, beside a flat service."""
+
+    services = (EU, US, APP, SERVICES[0])
+    move_chance = 0.3
+
+    def __init__(self, cluster: IncidentCluster, random: Random) -> None:
+        super().__init__(cluster, random)
+        for name in self.services:
+            self._fqdn = from_text(name)
+            self._define()
+        cluster.commit(alias(CUSTOMER, APP))
+        self.probe()
+
+    def _define(self) -> str | None:
+        name = format_name(self._fqdn)
+        if name == APP:
+            mode = self._random.choice(("active-active", "active-standby"))
+            return self._commit(unchecked(APP, EU, US, mode=mode), f"define {mode}")
+        if name not in (EU, US):
+            return super()._define()
+        fail_open = self._random.choice((FailOpen(1, "endpoints"), FailOpen(2, "endpoints")))
+        addresses = (EU_1, EU_2) if name == EU else (US_1,)
+        return self._commit(pool(name, *addresses, pool=True, fail_open=fail_open), f"define {fail_open}")
+
+    def end_all(self) -> str:
+        """End all failures, and what keeps them from ending."""
+        for fqdn, stored in sorted(self._cluster.state.services.items()):
+            self._cluster.commit(SetMaintenance(fqdn, False))
+            self._cluster.commit(ClearOverrides(tuple(EndpointKey(fqdn, key) for key, _ in stored.overrides)))
+        self._cluster.commit(DeleteService(from_text(SERVICES[0])))
+        self._dead.clear()
+        return self.probe()
+
+    def _delete(self) -> str | None:
+        return super()._delete() if format_name(self._fqdn) in SERVICES else None
 
 
 class ClusterSteps:

@@ -31,9 +31,15 @@ def _iter_filter_warnings(state: State, receiver: NotifyTable) -> Iterator[str]:
 
         # The filter also selects the events of ALIAS records.
         names = [format_name(fqdn) for fqdn, _ in until_cancelled(iter_publishers(state))]
+        services = [format_name(fqdn) for fqdn in until_cancelled(state.services)]
         for pattern in until_cancelled(receiver.services):
             if not fnmatch.filter(names, pattern):
                 yield f"{subject}: no service matches {pattern}; give the full name of a service, or use a wildcard (*)"
+            elif receiver.effective_alerts == "events" and not fnmatch.filter(services, pattern):
+                yield (
+                    f"{subject}: {pattern} matches only ALIAS records, which have no events of outages; "
+                    "to hear of them, set alerts to incidents"
+                )
 
     # A pattern that matches no event at all is refused.
     severities = SEVERITIES[SEVERITIES.index(receiver.severity) :]

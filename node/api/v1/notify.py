@@ -53,6 +53,7 @@ def _iter_statuses(context: ApiContext, state: State, keys: Sequence[str]) -> It
             last_at=format_time(progress.at_ms),
             node=progress.node,
             detail=problem or progress.detail,
+            alerts=None if problem else receiver.subscription.alerts,
         )
 
 

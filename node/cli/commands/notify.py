@@ -54,6 +54,7 @@ COLUMNS: Sequence[Column[NotifyStatus]] = (
     field_column("DELIVERED", lambda row: row.delivered, right=True),
     field_column("FAILURES", lambda row: row.failures, right=True),
     field_column("ABANDONED", lambda row: row.abandoned, right=True, wide=True),
+    field_column("ALERTS", lambda row: row.alerts, wide=True),
     field_column("NODE", lambda row: row.node, wide=True),
     message_column("DETAIL", lambda row: row.detail),
 )

@@ -68,6 +68,8 @@ _REMOVED_PER_ROW = 50
 """Removed records in one row of a delivery. A record has up to 64 KiB, an entry of the log up to 4 MiB."""
 _SKIPPED_TABLES = (
     "receivers",
+    "incidents",
+    "incident_progress",
     "vote_epochs",
     "token_sessions",
     "join_tokens",
@@ -82,7 +84,7 @@ _RESTORED_TABLES = tuple(
 )
 """Events, their receivers, votes, sessions, join tokens, lifetimes and former records belong to the former cluster.
 
-So do log indexes. All host names are read again.
+So do incidents and log indexes. All host names are read again.
 """
 
 

@@ -9,6 +9,7 @@ from node.health.endpoint_texts import display_names, endpoint_labels
 from node.util.text import and_more, pluralize
 
 _ITEMS_MAX = 3
+_NAME_CHARACTERS_MAX = 100
 _LIST_CHARACTERS_MAX = 70
 """A longer list is counted, so that a phone still shows what has happened to its items."""
 _OUTAGES = {"ipv4": "down for IPv4", "partial": "partly down", "fallback": "down, and a fallback answers"}
@@ -16,21 +17,43 @@ _OUTAGES = {"ipv4": "down for IPv4", "partial": "partly down", "fallback": "down
 
 def describe_incident(values: Mapping[str, str]) -> str:
     """Return one line about the present faults: the outages first, or else the servers."""
-    return "; ".join(
-        filter(None, (_describe_outages(values), _describe_servers(values), _describe_served(values)))
-    )
+    servers = _describe_servers(values)
+    if _is_about_one_served_name(values):
+        return f"{_write_names(values, 'served')}: {servers}; visitors are {_say_served(values)}"
+    return _join(_describe_outages(values), servers, _describe_served(values))
 
 
 def describe_past_incident(values: Mapping[str, str]) -> str:
-    """Return one line about faults that have ended. It does not say "up": a drain or a deletion ends them, too."""
-    parts = [_describe_outages(values, is_past=True), _describe_servers(values, is_past=True)]
-    if "served" in values and "down" not in values:
-        parts.append(f"{_write_names(values, 'served')} {_to_be(values, 'served', is_past=True)} served")
-    return "resolved: " + "; ".join(filter(None, parts))
+    """Return one line about faults that have ended. Without ``recovered``, a drain may have ended them."""
+    outages = _describe_outages(values, is_past=True)
+    servers = _describe_servers(values, is_past=True)
+    if _is_about_one_served_name(values):
+        return f"Resolved: {_write_names(values, 'served')}: {servers}"
+    if outages or "served" not in values:
+        return f"Resolved: {_join(outages, servers)}"
+    return (
+        f"Resolved: {servers}; {_write_names(values, 'served')} {_to_be(values, 'served', is_past=True)} served"
+    )
+
+
+def _is_about_one_served_name(values: Mapping[str, str]) -> bool:
+    """Without a site, that name says best where the servers belong."""
+    return _count(values, "served") == 1 and values.keys().isdisjoint(("down", "sites"))
+
+
+def _join(*parts: str) -> str:
+    return "; ".join(filter(None, parts))
+
+
+def explain_outages(values: Mapping[str, str]) -> list[str]:
+    """Return a line that says why the failures could not be covered; none if the values do not say it."""
+    if values.get("outage") == "partial":
+        return ["Cause: too few endpoints are up, or a maintenance runs, so failed ones stay published"]
+    return ["Cause: every endpoint is down"] if values.get("cause") == "all_endpoints" else []
 
 
 def list_incident_details(values: Mapping[str, str]) -> list[str]:
-    """Return a line for each list that the description has only counted."""
+    """Return a line for each list that the description has only counted or shortened."""
     lists = (
         ("Down", "down", values.get("down", "").split()),
         ("Servers", "servers", _label_servers(values)),
@@ -39,13 +62,15 @@ def list_incident_details(values: Mapping[str, str]) -> list[str]:
     return [
         f"{heading}: {', '.join(items)}{and_more(_count(values, key) - len(items))}"
         for heading, key, items in lists
-        if _count(values, key) > 1 and not _write_all(items, _count(values, key))
+        if items and items[-1] not in _write_all(items, _count(values, key))
     ]
 
 
 def _describe_outages(values: Mapping[str, str], *, is_past: bool = False) -> str:
     if "down" not in values:
         return ""
+    if "recovered" in values:
+        return f"{_write_names(values, 'down')} {_to_be(values, 'down')} served again"
     outage = values.get("outage", "")
     state = "down" if is_past and outage == "fallback" else _OUTAGES.get(outage, "down")
     return f"{_write_names(values, 'down')} {_to_be(values, 'down', is_past=is_past)} {state}"
@@ -58,7 +83,9 @@ def _describe_servers(values: Mapping[str, str], *, is_past: bool = False) -> st
     labels = _label_servers(values)
     servers = _write_all(labels, count) or pluralize(count, "server")
     text = f"{servers} {_to_be(values, 'servers', is_past=is_past)} {values.get('hold', 'down')}"
-    if "evidence" in values:
+    if "recovered" in values:
+        text = f"{servers} {_to_be(values, 'servers')} up again"
+    elif "evidence" in values:
         text += f" ({values['evidence']})"
     if "sites" not in values:
         return text
@@ -73,10 +100,14 @@ def _describe_served(values: Mapping[str, str]) -> str:
     names = _write_names(values, "served")
     sites = _write_all(values.get("sites_in_use", "").split(","), _count(values, "sites_in_use"))
     if not sites:
-        return f"{names} {_to_be(values, 'served')} still served"
+        return f"{names} {_to_be(values, 'served')} {_say_served(values)}"
     if _count(values, "served") == 1:
         return f"{names} now uses {sites}, and is served"
     return f"{names} now use {sites}" + (", and are served" if "down" in values else "; all are served")
+
+
+def _say_served(values: Mapping[str, str]) -> str:
+    return "served" if "ended_outages" in values else "still served"
 
 
 def _label_servers(values: Mapping[str, str]) -> list[str]:
@@ -87,15 +118,20 @@ def _label_servers(values: Mapping[str, str]) -> list[str]:
 def _write_names(values: Mapping[str, str], key: str) -> str:
     names = values[key].split()
     count = _count(values, key)
-    return _write_all(names, count) or f"{names[0]} and {pluralize(count - 1, 'name')}"
+    return _write_all(names, count) or f"{_shorten(names[0])} and {pluralize(count - 1, 'name')}"
 
 
 def _write_all(items: list[str], count: int) -> str:
     """Return ``a, b and c``; an empty text if these are not all of the items, or the list is long."""
     if count <= 1:
-        return "".join(items)
+        return _shorten("".join(items))
     text = f"{', '.join(items[:-1])} and {items[-1]}"
     return text if count <= _ITEMS_MAX and len(text) <= _LIST_CHARACTERS_MAX else ""
+
+
+def _shorten(name: str) -> str:
+    """A name can have 253 characters, and would fill the title of a message."""
+    return name if len(name) <= _NAME_CHARACTERS_MAX else f"{name[:_NAME_CHARACTERS_MAX]}..."
 
 
 def _count(values: Mapping[str, str], key: str) -> int:

@@ -9,6 +9,7 @@ import pytest
 from tests.support.api.cluster_tables import Node
 from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.forms import send
+from tests.support.state.hosts import alias
 
 PATH = "/v1/notify/ops"
 HOOK = {"type": "webhook", "url": "https://hooks.test/"}
@@ -98,3 +99,10 @@ def test_dry_run_and_audit_log_show_the_filters(api: Api) -> None:
     assert text in api.call("PATCH", f"{PATH}?dry_run=true", json=filters).text
     api.call("PATCH", PATH, json=filters)
     assert text in api.get("/v1/audit").text
+
+
+@pytest.mark.parametrize(("alerts", "count"), [("events", 1), ("incidents", 0)])
+def test_filter_of_only_alias_records_needs_incidents(cluster: FakeCluster, alerts: str, count: int) -> None:
+    cluster.do(alias("shop.example.org", "www.example.org"))
+    response = Node(cluster).api(cluster).put(PATH, json=HOOK | {"services": ["shop.*"], "alerts": alerts})
+    assert sum("shop.* matches only ALIAS records" in warning for warning in read_warnings(response)) == count

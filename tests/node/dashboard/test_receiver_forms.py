@@ -98,3 +98,15 @@ def test_signing_secret_stays_until_it_is_removed(cluster: FakeCluster) -> None:
     assert node.notifier.settings.receivers["ops"].channel == Webhook("https://a.test/", b"s3cret")
     send(api, PATH, action="change", **hook, url="https://b.test/", unsigned="on")
     assert node.notifier.settings.receivers["ops"].channel == Webhook("https://b.test/")
+
+
+def test_form_preselects_incidents(cluster: FakeCluster) -> None:
+    assert '<option value="incidents" selected>' in Node(cluster).api(cluster).get(f"{PATH}?new=webhook").text
+
+
+def test_patterns_do_not_change_the_alerts_that_the_form_shows(cluster: FakeCluster) -> None:
+    node = Node(cluster)
+    api = node.api(cluster)
+    send(api, PATH, action="add", **MAIL)
+    send(api, PATH, action="change", **MAIL, alerts="incidents", events="service.*")
+    assert node.notifier.settings.receivers["ops"].subscription.alerts == "incidents"

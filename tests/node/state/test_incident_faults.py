@@ -57,7 +57,7 @@ def test_outages_come_first_and_leave_out_pools() -> None:
         "app.example.org and 5 names are down; sites eu and us: 4 servers are down (timeout)"
     )
     assert describe_past_incident(values) == (
-        "resolved: app.example.org and 5 names were down; sites eu and us: 4 servers were down (timeout)"
+        "Resolved: app.example.org and 5 names were down; sites eu and us: 4 servers were down (timeout)"
     )
     assert list_incident_details(values) == [
         "Down: app.example.org, c0.example.com, c1.example.com, c2.example.com and 2 more",
@@ -161,7 +161,7 @@ def test_a_server_that_is_held_for_flapping_stays_a_fault() -> None:
     for is_up in (True, False, True, False, True):
         hoster.switch((WWW, "192.0.4.1"), up=is_up)
 
-    assert describe(hoster.state) == ["192.0.4.1 is flapping; www.example.org is still served"]
+    assert describe(hoster.state) == ["www.example.org: 192.0.4.1 is flapping; visitors are still served"]
 
 
 def test_the_kind_of_an_outage_is_named() -> None:

@@ -90,6 +90,7 @@ from node.state.model.command_types import (
     WithdrawnVote,
     WithdrawVotes,
 )
+from node.state.model.incident_types import AlertChoice, AlertSwitch, Incident, IncidentChange, ReportIncident
 from node.state.model.quota_types import Quota
 from node.state.model.schedule_types import ReportSchedule
 from node.state.model.secondary_types import (
@@ -144,6 +145,19 @@ _CLASSES = (
         ClassMap("regions", ("eu",), bytes.fromhex("789c6366800346206602928c0c580000011b0009"), "world.csv"), 0
     ),
     ChangeClassRRset((ZONE, WWW, 1, "office"), (PutRRset(rrset("www", "A", "10.0.0.5")),), 0),
+)
+_OUTAGE = {"severity": "critical", "down": "www.example.org", "down_count": "1"}
+_INCIDENT = Incident(1_000, 7, ("*.example.org",), bytes(8), bytes(16), _OUTAGE, _OUTAGE)
+_INCIDENT_REPORTS = (
+    ReportIncident(0, switches=(AlertSwitch("ops", AlertChoice(True), replaces_all=True),), events_seen=2**31),
+    ReportIncident(1, 5, (IncidentChange("7-1", _INCIDENT, _OUTAGE), IncidentChange("7-2", _INCIDENT))),
+    ReportIncident(
+        2,
+        6,
+        (IncidentChange("7-1", None, _OUTAGE),),
+        (AlertSwitch("ops", AlertChoice(False, ("www.*",))),),
+        2**31,
+    ),
 )
 COMMANDS: tuple[Command, ...] = (
     Seed((_MEMBER,), (PutZone(ZONE, _SETTINGS, (_RRSET,), 1),), (_SERVICE,), (TARGET.put(_TARGET),)),
@@ -228,6 +242,7 @@ COMMANDS: tuple[Command, ...] = (
     CLASS.delete("office", 2),
     ReportProblem("node_halted", "ns3", "ns3 has halted", 1_000, 61_000),
     ReportNode("ns3", False, "ns3 is down"),
+    *_INCIDENT_REPORTS,
     UpdateTimers((SerialConfirmation(ZONE, 9, 1, 5_000),), (ZONE,)),
     QUOTA.put(Quota("zone", "example.org", (("records", 10),))),
     AddTokenSession(b"\x01" * 32, b"\x02" * 32, 5),
@@ -279,6 +294,7 @@ HISTORY: tuple[Command, ...] = (
     ReportPush("knot", "ns1", 4, ok=True),
     DeleteEndpoint(WWW, "192.0.2.3"),
     ReportNotification("ops", "ns1", "started"),
+    *_INCIDENT_REPORTS,
     TOKEN.put(ApiToken("admin", b"\x04" * 32, ("admin",))),
     PutUser("alice", ("write",), totp=b"encrypted", totp_step=7, setup_link="5a" * 32),
     AddUserToken("alice", ApiToken("0a1b", b"\x02" * 32, (), 5_000)),

@@ -12,7 +12,7 @@ from node.state.explanation_types import (
 )
 from node.state.name_health import NameHealth, assess_name
 from node.state.publishers import addresses_of
-from node.state.service_health import assess_level, find_answer
+from node.state.service_health import assess_level, describe_fallback, find_answer
 from node.state.state import AliasState, ServiceState, State
 from node.state.tree import is_public
 from node.util.object_cache import cache_on_argument
@@ -58,8 +58,12 @@ def _with_pools(stored: ServiceState, report: ServiceHealth, health: NameHealth)
     report = replace(report, dead=dead, fallback=fallback)
 
     fqdn = format_name(stored.service.fqdn)
-    if dead and report.severity != "critical":
-        return _restate(report, "failing", f"{fqdn} is failing: {_describe_dead(health)}")
+    if report.severity != "critical" and (dead or (health.has_outage and not health.is_in_maintenance)):
+        effect = _describe_dead(health) if dead else _describe_effect(health)
+        return _restate(report, "failing", f"{fqdn} is failing: {effect}")
+    if report.state == "failing" and stored.is_in_maintenance and health.impact != "down":
+        # The rows of a pool that counts as down are down with it, even if their servers work.
+        return _restate(report, "maintenance", f"{fqdn} is in maintenance")
     if health.has_weak_pool and health.impact == "degraded" and report.state in _WITHOUT_FAILURE:
         servers = describe_causes(health) or "one of its pools is degraded"
         return _restate(report, "degraded", f"{fqdn} is degraded, but its visitors are served: {servers}")
@@ -93,12 +97,14 @@ def describe_alias_outage(alias: AliasState, health: NameHealth) -> str:
     """Return one sentence about an ALIAS whose service has an outage. It names nothing of that service's zone."""
     fqdn = format_name(alias.definition.fqdn)
     target = alias.definition.target
+    maintenance = " during a maintenance" if health.is_in_maintenance else ""
+    return f"{fqdn} is an ALIAS of {target}, which has an outage{maintenance}: {_describe_effect(health)}"
+
+
+def _describe_effect(health: NameHealth) -> str:
     if health.dead:
         verb = "is" if len(health.dead) == 1 else "are"
-        effect = f"{format_some(sorted(health.dead))} {verb} down, but still in DNS"
-    elif health.impact == "fallback":
-        effect = f"the fallback {format_some(sorted(health.fallback))} answers"
-    else:
-        effect = "no address in DNS is known to work"
-    maintenance = " during a maintenance" if health.is_in_maintenance else ""
-    return f"{fqdn} is an ALIAS of {target}, which has an outage{maintenance}: {effect}"
+        return f"{format_some(sorted(health.dead))} {verb} down, but still in DNS"
+    if health.impact == "fallback":
+        return describe_fallback(sorted(health.fallback))
+    return "no address in DNS is known to work"

@@ -10,6 +10,8 @@ from node.api_types.problem_summary import describe_services, merge_problems
 from node.api_types.problems import StatusProblem
 from node.api_types.status import ClusterStatus
 from node.dns.explain import explain
+from node.health.fail_open import read_fail_open
+from node.health.service import IpAddress
 from node.monitoring.failure_groups import find_failure_groups
 from node.state.event_queries import newest_events
 from node.state.health_report import health_of_service
@@ -20,7 +22,7 @@ from node.zone.name import from_text
 from node.zone.rrset import A
 from tests.support.state.hosts import COM, HostCluster, pool, record, unchecked
 from tests.support.state.problems import service_and_host_problems
-from tests.support.state.regions import APP, CUSTOMER, EU, EU_1, EU_2, US_1, US_2, TwoRegions
+from tests.support.state.regions import APP, CUSTOMER, EU, EU_1, EU_2, US, US_1, US_2, TwoRegions
 
 _SEVERITIES = ("critical", "warning", "note")
 
@@ -191,3 +193,28 @@ def test_a_line_follows_a_change_that_leaves_the_problems_as_they_are() -> None:
     regions.do(record(CUSTOMER, "ALIAS"))
 
     assert CUSTOMER not in lines_of(regions.state)[0].text
+
+
+def test_a_name_is_failing_if_a_pool_fails_open_to_the_fallback_of_another() -> None:
+    regions = TwoRegions(pool=True, fallback=(IpAddress("198.51.100.1"),), when_down="fallback")
+    regions.do(unchecked("both.example.org", EU, US, pool=True, fail_open=read_fail_open("100%")))
+    regions.do(unchecked("top.example.org", "both.example.org"))
+
+    regions.fail(EU_1, EU_2)
+
+    problems = status_of(regions.state).problems
+    assert [problem.text for problem in problems if problem.severity == "critical"] == [
+        "top.example.org is failing: the fallback 198.51.100.1 answers"
+    ]
+
+
+def test_a_line_says_that_its_names_are_down_only_for_ipv4() -> None:
+    cluster = HostCluster()
+    for name in ("api.example.org", "www.example.org"):
+        cluster.do(pool(name, EU_1, "2001:db8::1"))
+        cluster.vote(name, "2001:db8::1", up=True)
+        cluster.vote(name, EU_1, up=False)
+
+    (line,) = lines_of(cluster.state)
+
+    assert line.text.startswith("api.example.org and www.example.org are down for IPv4")

@@ -2,11 +2,15 @@
 
 import gc
 import weakref
+from typing import Any
 
 import pytest
 
+from node.health.check import Check
+from node.health.fail_open import read_fail_open
 from node.health.service import IpAddress
 from node.state import name_health
+from node.state.health_report import health_of_service
 from node.state.name_health import Cause, assess_name
 from node.state.state import ZoneView
 from node.state.tree import find_pools
@@ -234,3 +238,29 @@ def test_a_pool_that_a_drain_has_made_too_small_degrades_the_names_above_it() ->
     regions.override("drain", EU, EU_1)
 
     assert regions.health(CUSTOMER).impact == "degraded"
+
+
+@pytest.mark.parametrize(
+    "keys", [{"answer": "cname", "mode": "active-standby"}, {"check": Check("push", 0, lease_s=30)}]
+)
+def test_a_check_of_a_pool_as_a_whole_does_not_clear_its_dead_server(keys: dict[str, Any]) -> None:
+    regions = TwoRegions(fail_open=read_fail_open("100%"))
+    regions.do(pool(OTHER, EU, **keys))
+    regions.vote(OTHER, EU, up=True)
+
+    regions.fail(EU_1)
+
+    assert regions.health(OTHER).dead == {EU_1}
+    assert regions.health(OTHER).has_outage
+
+
+def test_a_maintenance_that_keeps_a_recovered_pool_is_not_said_to_keep_a_dead_server() -> None:
+    regions = TwoRegions()
+    regions.do(pool(OTHER, EU))
+    regions.begin_maintenance(OTHER)
+    regions.fail(EU_1, EU_2)
+    regions.begin_maintenance(EU)
+
+    regions.recover(EU_1, EU_2)
+
+    assert health_of_service(regions.state, regions.stored(OTHER)).state == "maintenance"

@@ -16,7 +16,8 @@ from node.api.context import ApiContext
 from node.api_types.stats import MissingNode
 from node.api_types.uptime import UptimeRow
 from node.cluster.peers import ROW_BYTES_MAX
-from node.probe.history import DAYS, DaySeconds
+from node.probe.history import DAYS, DaySeconds, has_uptime
+from node.state.name_health import has_check
 from node.state.publishers import get_publisher
 from node.state.state import State, ZoneView
 from node.state.zone_lifetimes import zone_lifetime
@@ -141,7 +142,8 @@ def build_rows(
     rows = []
     for fqdn in until_cancelled(names):
         name = format_name(fqdn)
-        zone = get_publisher(state, fqdn).zone
+        publisher = get_publisher(state, fqdn)
+        zone = publisher.zone
         all_series = {context.prober.history.read_days(fqdn, days), *map(tuple, peers.series.get(name, ()))}
         best = [max(views, key=_rank_day) for views in zip(*all_series, strict=True)]
         if isinstance(state, ZoneView):  # an earlier zone of this name may have belonged to another client
@@ -149,11 +151,8 @@ def build_rows(
             best = best[max(0, created_day - days.start) :]
         served_s, down_s, maintenance_s = map(sum, zip((0, 0, 0), *best, strict=True))
         unknown_s = max(0, length_s - served_s - down_s - maintenance_s)
-        rows.append(
-            UptimeRow(
-                name, format_name(zone), _percent(served_s, down_s), served_s, down_s, maintenance_s, unknown_s
-            )
-        )
+        percent = _percent(served_s, down_s, is_checked=has_check(state, publisher))
+        rows.append(UptimeRow(name, format_name(zone), percent, served_s, down_s, maintenance_s, unknown_s))
     return rows
 
 
@@ -163,6 +162,8 @@ def _rank_day(seconds: DaySeconds) -> tuple[int, int, int]:
     return sum(seconds), down_s, maintenance_s
 
 
-def _percent(served_s: int, down_s: int) -> float | None:
+def _percent(served_s: int, down_s: int, *, is_checked: bool) -> float | None:
     """It is rounded down to three decimals, so that only a time without outages has 100%."""
-    return 100_000 * served_s // (served_s + down_s) / 1000 if served_s + down_s else None
+    if not has_uptime(served_s, down_s, is_checked=is_checked):
+        return None
+    return 100_000 * served_s // (served_s + down_s) / 1000

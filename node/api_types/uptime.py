@@ -14,7 +14,8 @@ class UptimeRow(Struct):
     name: str
     zone: str
     uptime: Annotated[
-        float | None, doc("`served_s` in percent of `served_s` and `down_s`, rounded down; null if both are 0")
+        float | None,
+        doc("`served_s` in percent of `served_s` and `down_s`, rounded down; null without a check or data"),
     ]
     served_s: Annotated[int, doc("also while some servers were down")]
     down_s: Annotated[int, doc("no address, a dead one, or a fallback after a failure")]

@@ -34,6 +34,7 @@ from node.probe.history import uptime_percent
 from node.state.changes.older_events import iter_kept_events
 from node.state.explanation_types import Condition
 from node.state.health_report import health_of_service
+from node.state.name_health import has_check
 from node.state.service_health import describe_fallback
 from node.state.state import ServiceState, State, ZoneView
 from node.stats.reader import TrafficQuestion
@@ -163,7 +164,7 @@ def _service_rows(context: ApiContext, services: Sequence[ServiceState], *, is_f
                 "fqdn": name_of_service(stored),
                 "badge": make_badge(state, stored),
                 "cells": cells,
-                "percent": uptime_percent(bars),
+                "percent": uptime_percent(bars, is_checked=has_check(state, stored)),
             }
         )
     return rows

@@ -133,9 +133,9 @@ def describe_probes(service: Service, *, with_secrets: bool) -> tuple[str, str]:
     return text.replace("{}", "…"), details
 
 
-def format_uptime(bars: Sequence[Bar]) -> str:
+def format_uptime(bars: Sequence[Bar], *, is_checked: bool = True) -> str:
     """Return a text such as "99.98%". It is rounded down, so that only a time without outages has 100%."""
-    return _format_percent(uptime_percent(bars))
+    return _format_percent(uptime_percent(bars, is_checked=is_checked))
 
 
 def format_passed(cells: Sequence[Cell | None]) -> str:

@@ -17,7 +17,7 @@ from node.state.model.command_types import ApiToken
 from node.zone.name import from_text
 from tests.support.api.fake_cluster import SETTINGS, Api, FakeCluster
 from tests.support.api.tokens import bearer
-from tests.support.state.hosts import LB, alias, record
+from tests.support.state.hosts import LB, alias, record, unchecked
 from tests.support.state.regions import APP, CUSTOMER, EU, EU_1, EU_2, SERVERS, US, TwoRegions
 
 DAY_S = 86_400
@@ -103,13 +103,25 @@ def test_only_the_dead_time_of_a_pool_in_maintenance_is_maintenance_above_it(wat
     assert watched.seconds(EU) == (0, 0, 50)
 
 
-def test_a_name_that_nothing_checks_has_no_uptime_although_it_once_lacked_an_address(watched: Watched) -> None:
+def test_a_name_that_nothing_checks_has_its_downtime_but_no_percentage(watched: Watched) -> None:
     watched.regions.do(alias("cdn.example.com", LB))
     watched.watch(10)
     watched.regions.agree("cdn.example.com", "198.51.100.1")
     watched.watch(100)
 
     assert watched.read(name="cdn.example.com")["items"][0]["uptime"] is None
+    assert watched.seconds("cdn.example.com") == (0, 10, 0)
+
+
+def test_the_page_of_a_service_without_a_check_has_its_downtime_but_no_percentage(watched: Watched) -> None:
+    watched.regions.do(unchecked("static.example.org", EU_1))
+    watched.regions.override("drain", "static.example.org", EU_1)
+    watched.watch(20)
+
+    page = watched.api().get("/services/static.example.org").raise_for_status().text
+
+    assert "Down for 20 seconds" in page
+    assert ">0%<" not in page
 
 
 def test_a_name_keeps_its_past_when_an_alias_replaces_its_service(watched: Watched) -> None:

@@ -13,13 +13,15 @@ from node.probe import history as history_module
 from node.probe import history_recorder
 from node.probe.history import LATENCY_SPANS, Cell, History, uptime_percent
 from node.probe.history_recorder import HistoryRecorder
-from node.state.model.command import DeleteService
+from node.state.model.command import CastVotes, DeleteService, HealthVote
+from node.state.name_health import assess_name
 from node.state.state import EndpointState
 from node.util.faults import Fault, faults
 from node.zone.name import from_text
 from tests.support.probe.probers import run_probers
 from tests.support.probe.virtual_time import ALONE, REFUSED, UP, World, service
-from tests.support.state.regions import APP, CUSTOMER, TwoRegions
+from tests.support.state.hosts import alias, unchecked
+from tests.support.state.regions import APP, CUSTOMER, EU, EU_1, EU_2, US, TwoRegions
 
 WWW = from_text("www.example.test")
 FIRST = "192.0.2.1"
@@ -249,6 +251,30 @@ def test_a_restart_keeps_the_days_also_from_a_release_without_aliases(tmp_path, 
     today = range(20_000, 20_001)
     assert after.history.read_days(from_text(APP), today) == ((100, 0, 0),)
     assert after.history.read_days(from_text(CUSTOMER), today) == ((100 if has_file_of_aliases else 0, 0, 0),)
+
+
+def test_only_the_names_above_a_change_are_judged_again(monkeypatch):
+    regions = TwoRegions()
+    regions.do(unchecked("other.example.org", US))
+    regions.do(alias("other.example.com", "other.example.org"))
+    regions.fail(EU_1)
+    observer = Observer()
+    observer.watch(10, regions.state)
+    judged = set()
+
+    def note_and_assess(state, publisher):
+        judged.add(publisher.definition.fqdn)
+        return assess_name(state, publisher)
+
+    monkeypatch.setattr(history_module, "assess_name", note_and_assess)
+
+    regions.do(CastVotes("ns1", (HealthVote(from_text(EU), EU_2, False),)))
+    observer.watch(10, regions.state)
+    assert judged == {from_text(EU)}
+
+    regions.fail(EU_2)
+    observer.watch(10, regions.state)
+    assert judged == set(map(from_text, (EU, APP, CUSTOMER)))
 
 
 def test_prober_records_results():

@@ -22,7 +22,7 @@ class AliasLink:
     zone: str
     service: ServiceState
     index: int
-    """Log index at which it was set, or a later ALIAS on its way."""
+    """Log index at which its target was set, or that of a later ALIAS on its way."""
     since_ms: int
     """The time of that entry; 0 if its event is no longer stored."""
 
@@ -48,7 +48,7 @@ def _iter_indexes(state: State, alias: AliasState) -> Iterator[int]:
     for publisher in iter_tree(state, alias):
         if not isinstance(publisher, AliasState):
             return
-        yield publisher.index
+        yield publisher.target_index or publisher.index
 
 
 def iter_alias_outages(

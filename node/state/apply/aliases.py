@@ -28,6 +28,7 @@ from node.state.model.command_types import AddRdatas, PutRRset
 from node.state.model.secondary_types import PromoteZone
 from node.state.publishers import find_publisher
 from node.state.state import Accepted, AliasState, Refused, Result, State
+from node.util import format_rules
 from node.util.shell import quote_word
 from node.zone.budget import charge, charge_for_loop
 from node.zone.name import Name, format_name, to_text
@@ -199,6 +200,8 @@ def _define(draft: Draft, author: _Author, old: AliasState | None, alias: Alias)
     """Store a new or changed ALIAS, and write its addresses. The event of the zone tells what happened."""
     if old is not None and old.definition.target == alias.target:
         new = msgspec.structs.replace(old, definition=alias, index=draft.index)
+        if format_rules.remembers_age_of_aliases(draft.state.format):
+            new = msgspec.structs.replace(new, target_index=old.target_index or old.index)
     else:
         is_restored = alias.fqdn in author.limited
         host = hosts.new_host(

@@ -9,10 +9,11 @@ from msgspec.structs import replace
 from node.api.auth.token_sessions import hash_secret
 from node.api_types.times import format_time
 from node.state.apply.tokens import TOKEN
-from node.state.model.command import Command, DeleteService, PutZone
-from node.state.model.command_types import ApiToken, SetMaintenance
+from node.state.model.command import ChangeZone, Command, DeleteService, PutZone
+from node.state.model.command_types import ApiToken, PutRRset, SetMaintenance
 from node.state.state import Accepted
 from node.zone.name import from_text
+from node.zone.rrset import ALIAS, make_rrset
 from tests.support.api.fake_cluster import NOW_MS, SETTINGS, Api
 from tests.support.api.tokens import bearer
 from tests.support.state.hosts import alias, pool, unvalidated
@@ -309,7 +310,23 @@ def test_the_outages_of_many_aliases_come_in_pages_and_only_with_a_filter(api: A
     assert [row["service"] for row in outages(api)] == [SHOP, SHOP]
 
 
-def test_a_customer_sees_the_outages_of_her_alias_without_their_details(api: Api) -> None:
+def test_an_alias_keeps_its_outages_when_its_ttl_changes(api: Api) -> None:
+    create(api, ONE)
+    add_customer(api, OTHER)
+    vote(api, ONE, False)
+    vote(api, ONE, True)
+    before = read(api, service=OTHER)
+
+    for ttl in (30, 20):
+        rrset = make_rrset(from_text(OTHER), ALIAS, ttl, [from_text(SHOP)])
+        do(api, ChangeZone(from_text("example.com"), (PutRRset(rrset),)))
+
+    assert len(before["items"]) == 1
+    assert read(api, service=OTHER) == before
+
+
+@pytest.mark.parametrize("query", [f"service={OTHER}", ""])
+def test_a_customer_sees_the_outages_of_her_alias_without_their_details(api: Api, query: str) -> None:
     create(api, ONE)
     add_customer(api, OTHER)
     start = vote(api, ONE, False)
@@ -317,7 +334,7 @@ def test_a_customer_sees_the_outages_of_her_alias_without_their_details(api: Api
     do(api, TOKEN.put(ApiToken("admin", hash_secret("another"), ("admin",))))
     do(api, TOKEN.put(ApiToken("customer", hash_secret(secret), ("read zone=example.com",))))
 
-    response = api.get(f"/v1/outages?service={OTHER}", headers=bearer(secret))
+    response = api.get(f"/v1/outages?{query}", headers=bearer(secret))
 
     assert [row["start"] for row in response.json()["items"]] == [start]
     assert SHOP not in response.text

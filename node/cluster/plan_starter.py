@@ -40,8 +40,11 @@ class PlanStarter:
         self._retries_s: dict[ScheduledChange, float] = {}
         """When each blocked plan is tried again, by its terms."""
 
-    async def start_due(self, node: str, now_ms: int) -> None:
-        """Start the plans whose time has come, and give up those whose time is over."""
+    async def start_due(self, node: str, now_ms: int) -> bool:
+        """Start the plans whose time has come, and give up those whose time is over.
+
+        Return whether each has had its first attempt. Otherwise the next round goes on.
+        """
         schedule = self._cluster.state.schedule
         if schedule is not self._schedule:  # thousands of rows would hold up the event loop
             self._plans = await asyncio.to_thread(stored_plans, schedule) if schedule else ()
@@ -53,12 +56,13 @@ class PlanStarter:
         # Plans that are blocked come last, so that many of them cannot delay a new one.
         for plan in sorted(due, key=lambda plan: self._retries_s[plan.terms]):
             if self._monotonic_s() >= end_s:
-                return
+                return self._retries_s[plan.terms] > 0
             if plan.terms.has_ended(now_ms):
                 logger.warning("schedule.missed", id=plan.terms.id)
                 await self._report(node, ReportSchedule(plan.terms.id, plan.services, "missed"))
             elif self._retries_s[plan.terms] <= self._monotonic_s():
                 await self._try_plan(node, plan)
+        return True
 
     async def _try_plan(self, node: str, plan: ScheduledPlan) -> None:
         state = self._cluster.state  # it has the plans that this round has started so far

@@ -28,7 +28,8 @@ def _blocked_problem(plan: ScheduledPlan) -> StatusProblem:
     row = scheduled_row(plan)
     text = f"the planned {row.action} of {format_some(row.targets)} ({row.id}) cannot begin: {row.blocked}"
     problem = problem_row("schedule_blocked", "warning", text, _LIST_COMMAND, since_at=row.from_at)
-    return replace(problem, subject=row.id)
+    # Receivers that filter by services go by the subject. The text must not tell them of other people's names.
+    return replace(problem, subject=row.services[0] if len(row.services) == 1 else row.id)
 
 
 def _planned_note(plan: ScheduledPlan) -> StatusProblem:

@@ -135,7 +135,7 @@ def _try_today(context: ApiContext, request: Request, plan: ScheduledPlan) -> li
     trial_request = replace(request, warnings=[], harms=[])
     try:
         steps = find_steps(context.state(), plan)
-        answers = try_commands([BatchCommand(steps)], trial_request, context, None).answers if steps else []
+        answers = try_commands(steps, trial_request, context, None).answers if steps else []
     except (PlanBlocked, Problem) as refusal:
         request.warnings.append(f"if the drain were due now, it would be blocked: {refusal}")
         return []

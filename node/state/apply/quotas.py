@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from node.state.draft import Draft, services_in
 from node.state.endpoints import count_endpoints
 from node.state.kinds import Edit, Kind, store
-from node.state.model.command import steps_of
+from node.state.model.command import limiting_command, steps_of
 from node.state.model.command_types import SignZone
 from node.state.model.quota_types import DEFAULTS, LIMIT_MAX, Quota
 from node.state.quota_limits import zone_limits
@@ -214,7 +214,7 @@ def _iter_amounts(
 
 def refuse_excess(draft: Draft) -> Refused | None:
     """Refuse an entry that lets a zone grow beyond its quota."""
-    if not draft.entry.command.has_quota:
+    if not limiting_command(draft.entry.command).has_quota:
         return None
     before = draft.base
     after = draft.state
@@ -249,7 +249,7 @@ def refuse_large_copy(draft: Draft, copy: Zone) -> Refused | None:
 
 def refuse_many_aliases(draft: Draft, zones: Iterable[Name]) -> Refused | None:
     """Refuse too many ALIAS records before their rows are made, which takes most of their time."""
-    if not draft.entry.command.has_quota:
+    if not limiting_command(draft.entry.command).has_quota:
         return None
     for zone in zones:
         before, after = (zone_size(state.zones.get(zone)) for state in (draft.base, draft.state))

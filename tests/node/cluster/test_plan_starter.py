@@ -5,10 +5,13 @@ from typing import Any
 import pytest
 
 from node.cluster.plan_starter import RETRY_S
+from node.state.apply.quotas import zone_usage
 from node.state.event_queries import newest_events
 from node.state.model.command_types import EndpointKey, SetMaintenance, SetOverrides
-from raft.proposal import NotCommitted
+from node.zone.name import from_text
+from raft.proposal import NotCommitted, Outcome
 from tests.support.api.customers import BLUE, GREEN, add_customers
+from tests.support.api.dnssec import sign
 from tests.support.api.fake_cluster import NOW_MS, SEED, WWW, Api, FakeCluster
 from tests.support.api.schedule import HOUR_S, Leader, list_plans, plan_drain, plan_maintenance
 
@@ -96,6 +99,43 @@ def test_refused_drain_waits_and_is_reported(api: Api, leader: Leader) -> None:
     leader.run_at(START_S + RETRY_S)
     assert set(drains(api)) == {ONE}
     assert "schedule_blocked" not in problems(api)
+
+
+def test_warning_about_a_plan_of_one_service_has_that_subject(api: Api, leader: Leader) -> None:
+    """The subject decides whether a receiver with the filter ``services`` gets it."""
+    plan_drain(api, "www.example.org/*")
+    leader.run_at(START_S)
+    assert problems(api)["schedule_blocked"]["subject"] == "www.example.org"
+
+
+def test_warning_about_many_services_is_for_none_of_them(api: Api, leader: Leader) -> None:
+    add_customers(api.cluster, "a.shop", "b.shop")
+    plan_drain(api, BLUE, GREEN)
+    leader.run_at(START_S)
+    assert problems(api)["schedule_blocked"]["subject"] == list_plans(api)[0]["id"]
+
+
+def test_drain_begins_in_a_zone_whose_quota_is_full(api: Api, leader: Leader) -> None:
+    add_customers(api.cluster, "a.shop")
+    api.put("/v1/services/www.a.shop/endpoints/198.51.100.21", json={"priority": 2}).raise_for_status()
+    records = zone_usage(api.cluster.state, from_text("a.shop"))["records"]
+    api.put("/v1/quotas/zones/a.shop", json={"records": records}).raise_for_status()
+    plan_drain(api, BLUE)
+    leader.run_at(START_S)
+    assert api.get("/v1/services/www.a.shop").json()["published"] == [GREEN, "198.51.100.21"]
+
+
+def test_drain_begins_however_many_signed_names_it_changes(
+    api: Api, leader: Leader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    zones = ("a.shop", "b.shop", "c.shop")
+    add_customers(api.cluster, *zones)
+    for zone in zones:
+        sign(api.cluster, from_text(zone))
+    monkeypatch.setattr("node.state.draft.CHANGED_NAMES_MAX", 2)
+    assert "Qdns-Warning" not in plan_drain(api, BLUE).headers
+    leader.run_at(START_S)
+    assert api.get("/v1/services/www.c.shop").json()["published"] == [GREEN]
 
 
 def test_retries_leave_no_events(api: Api, leader: Leader) -> None:
@@ -193,6 +233,27 @@ def test_server_stays_out_between_two_drains_in_a_row(api: Api, leader: Leader) 
     leader.run_at(END_S)
     assert "endpoint.override_cleared" not in event_kinds(api)
     assert drains(api)[ONE].until_ms == NOW_MS + 3000 * HOUR_S
+
+
+def test_maintenances_in_a_row_have_no_gap_if_the_starts_need_several_rounds(
+    api: Api, leader: Leader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    add_customers(api.cluster, "a.shop")
+    for fqdn in ("www.example.org", "www.a.shop"):
+        api.put(f"/v1/services/{fqdn}/maintenance", json={"for_s": START_S})
+        plan_maintenance(api, fqdn)
+    propose = leader.propose
+
+    async def propose_slowly(command: Any, **how: Any) -> Outcome:
+        api.cluster.now_ms += 2_000
+        return await propose(command, **how)
+
+    monkeypatch.setattr(leader, "propose", propose_slowly)
+    leader.run_at(START_S)
+    assert len(list_plans(api)) == 1
+    leader.run_at(START_S + 5)
+    assert list_plans(api) == []
+    assert "maintenance.ended" not in event_kinds(api)
 
 
 def test_each_of_several_maintenances_takes_place(api: Api, leader: Leader) -> None:

@@ -86,7 +86,9 @@ async def add_first_addresses(
             if not public.private_address:
                 results[name] = public
             elif not brings_data_back:
-                refusals.append(_refuse_private(state, change.definition, name, public.private_address))
+                zone = change.definition.zone
+                cures = describe_cures(state, zone, is_new=zone in new_zones and zone in zones_after.zones)
+                refusals.append(_refuse_private(change.definition, name, public.private_address, cures))
         first.setdefault(change.position, {}).update(
             (name, result) for name, result in results.items() if result.addresses
         )
@@ -124,19 +126,18 @@ def _find_public_results(
 
 
 def _with_zones_after(context: ApiContext, state: State, command: Command) -> State:
-    """Return the State with the zones that a command leaves: it may create one, or allow private addresses."""
+    """Return the State with the zones and targets that a command leaves: it may create one, or change its setting."""
     entry = Entry(command, context.cluster.now_ms(), allow_empty=True)
     after = apply_entry(state, state.index + 1, entry, context.cluster.keyring).state
-    return replace(state, zones=after.zones, zone_metadata=after.zone_metadata)
+    return replace(state, zones=after.zones, zone_metadata=after.zone_metadata, targets=after.targets)
 
 
-def _refuse_private(state: State, definition: Service | Alias, name: str, address: str) -> Problem:
+def _refuse_private(definition: Service | Alias, name: str, address: str, cures: str) -> Problem:
     detail = (
         f"{format_name(definition.fqdn)} cannot point to {name}: the resolvers of the nodes give it "
         f"the private address {address}, which visitors from the Internet cannot reach"
     )
-    verb = "set" if definition.zone in state.zones else "create"
-    return Problem("conflict", detail, describe_cures(definition.zone, verb=verb))
+    return Problem("conflict", detail, cures)
 
 
 def _require_few_aliases(state: State, steps: list[Command]) -> None:

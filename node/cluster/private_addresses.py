@@ -51,10 +51,14 @@ def find_private(addresses: Iterable[str]) -> str | None:
 def needs_public_addresses(state: State, apex: Name) -> bool:
     """Return whether a zone is for the Internet, and does not allow private addresses.
 
-    Nothing is known of a zone that only a push target has, and it could not be given the setting.
+    A zone that only push targets have cannot be given the setting, so theirs counts.
     """
     whole = state.whole
-    return apex in whole.zones and not allows_private(whole, apex) and not why_internal(whole, apex)
+    if apex in whole.zones:
+        is_allowed = allows_private(whole, apex)
+    else:
+        is_allowed = all(row.spec.allow_private for row in whole.targets.values() if row.spec.covers(apex))
+    return not is_allowed and not why_internal(whole, apex)
 
 
 def discards_private(state: State, definition: Service | Alias, lookup: str) -> bool:
@@ -64,13 +68,19 @@ def discards_private(state: State, definition: Service | Alias, lookup: str) -> 
         return False
     # A name that has one goes on following its resolver, so that neither an upgrade nor a new setting empties it.
     present = find_publisher(state, definition.fqdn)
-    hosts = () if present is None else present.hosts.values()
+    hosts = () if present is None or present.definition.answer == "cname" else present.hosts.values()
     if any(host.lookup == lookup and find_private(host.addresses) for host in hosts):
         return False
     return needs_public_addresses(state, definition.zone)
 
 
-def describe_cures(apex: Name, *, verb: str = "set") -> str:
-    """Return what to do about a private address. ``verb`` is ``create`` for a zone that does not exist yet."""
-    command = f"qdns zone {verb} {quote_word(format_name(apex))} --allow-private"
-    return f"list public resolvers in [checks] resolvers, or if the address is meant: {command}"
+def describe_cures(state: State, apex: Name, *, is_new: bool = False) -> str:
+    """Return what to do about a private address. ``is_new``: the write that is refused would create the zone."""
+    zone = quote_word(format_name(apex))
+    if is_new:
+        command = f"qdns zone create {zone}"
+    elif apex in state.whole.zones:
+        command = f"qdns zone set {zone}"
+    else:
+        command = "qdns push set TARGET"  # a limited client must not learn its name
+    return f"list public resolvers in [checks] resolvers, or if the address is meant: {command} --allow-private"

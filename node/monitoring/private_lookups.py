@@ -7,6 +7,8 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import cache
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from node.api_types.problems import StatusProblem
 from node.cluster.private_addresses import describe_cures, find_private, is_private, needs_public_addresses
 from node.monitoring.problem_rows import problem_row
@@ -30,17 +32,19 @@ class _PrivateLookup(NamedTuple):
     host: str
     address: str
 
-    def describe(self) -> str:
+    def describe(self, state: State) -> str:
         return (
             f"{self.host} has the private address {self.address} at the resolvers of the nodes, "
-            f"and visitors from the Internet cannot reach it; {describe_cures(self.zone)}"
+            f"and visitors from the Internet cannot reach it; {describe_cures(state, self.zone)}"
         )
 
 
 def iter_private_lookups(state: State, apex: Name, pause: Callable[[], None]) -> Iterator[Finding]:
     """Yield a warning of the zone check for each ALIAS and endpoint with such an address."""
     for lookup in _iter_lookups(state, publishers_in(state, apex), pause):
-        yield Finding("warning", lookup.fqdn, ALIAS if lookup.fqdn in state.aliases else 0, lookup.describe())
+        yield Finding(
+            "warning", lookup.fqdn, ALIAS if lookup.fqdn in state.aliases else 0, lookup.describe(state)
+        )
 
 
 def find_private_lookup_problems(state: State) -> Iterator[StatusProblem]:
@@ -53,8 +57,9 @@ def find_private_lookup_problems(state: State) -> Iterator[StatusProblem]:
         by_zone.setdefault(lookup.zone, []).append(lookup)
     for apex, lookups in by_zone.items():
         others = len({lookup.fqdn for lookup in lookups}) - 1
-        text = f"{format_name(lookups[0].fqdn)}{and_more(others)}: {lookups[0].describe()}"
-        yield problem_row("private_address", "warning", text, "qdns zone check", format_name(apex))
+        text = f"{format_name(lookups[0].fqdn)}{and_more(others)}: {lookups[0].describe(state)}"
+        problem = problem_row("private_address", "warning", text, "qdns zone check", format_name(apex))
+        yield problem if apex in state.zones else replace(problem, next=["qdns", "push", "list"])
 
 
 def _iter_lookups(

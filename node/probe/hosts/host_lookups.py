@@ -214,7 +214,8 @@ class HostLookups:
         self._discarded: dict[tuple[Name, str], str] = {}
         """By publisher and name: a private address that leaves this node without a result."""
         self._metadata: object = None
-        """The ``State.zone_metadata`` at the last review."""
+        self._targets: object = None
+        """``State.zone_metadata`` and ``State.targets`` at the last review."""
         self._turns: dict[tuple[_Queue, bool], LookupTurns] = defaultdict(lambda: LookupTurns(LOOKUPS_MAX))
         """By queue, and by whether only limited clients use the names."""
 
@@ -267,9 +268,10 @@ class HostLookups:
 
     def _follow_zone_settings(self) -> None:
         """Let a zone that now allows private addresses get them without waiting for the next lookup."""
-        metadata = self._state().zone_metadata
-        if metadata is not self._metadata:
-            self._metadata = metadata
+        state = self._state()
+        if state.zone_metadata is not self._metadata or state.targets is not self._targets:
+            self._metadata = state.zone_metadata
+            self._targets = state.targets
             self._on_result([fqdn for fqdn, _ in self._discarded])
 
     def _report_discarded(self) -> None:
@@ -278,9 +280,10 @@ class HostLookups:
             return
         (fqdn, name), address = next(iter(self._discarded.items()))
         more = and_more(len(self._discarded) - 1)
+        cures = describe_cures(self._state(), self._hosts[name].publishers[fqdn])
         text = (
             f"its resolvers give the private address {address} for {name}{more}, "
-            f"which {format_name(fqdn)} does not publish; {describe_cures(self._hosts[name].publishers[fqdn])}"
+            f"which {format_name(fqdn)} does not publish; {cures}"
         )
         faults.begin(Fault("lookup_private", "warning", text))
 

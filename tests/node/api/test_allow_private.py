@@ -85,6 +85,49 @@ def test_internal_zone_and_cname_are_spared(api: Api) -> None:
     assert put_service(api, "vm.cloud.zz", answer="cname").is_success
 
 
+def test_cname_that_becomes_addresses_is_refused(api: Api) -> None:
+    put_service(api, "vm.cloud.zz", answer="cname")
+    assert "the private address" in put_service(api, "vm.cloud.zz").text
+
+
+def put_target(api: Api, name: str, zone: str = "pushed.zz", **keys: Any) -> Any:
+    body = {"type": "rfc2136", "server": f"192.0.2.53:{len(name)}", "zones": [zone]} | keys
+    return api.put(f"/v1/push/{name}", json=body)
+
+
+def put_pushed_service(api: Api, zone: str = "pushed.zz") -> Any:
+    body = {"healthcheck": "none", "endpoints": ["vm.cloud.zz"], "zone": zone}
+    return api.put(f"/v1/services/www.{zone}", json=body)
+
+
+def test_zone_at_a_push_target_is_public_unless_all_its_targets_allow_it(api: Api) -> None:
+    put_target(api, "inside", allow_private=True).raise_for_status()
+    put_target(api, "outside").raise_for_status()
+    assert "qdns push set TARGET --allow-private" in put_pushed_service(api).json()["hint"]
+    api.call("DELETE", "/v1/push/outside").raise_for_status()
+    assert put_pushed_service(api).is_success
+    assert "private_address" not in api.get("/v1/status").text
+
+
+def test_internal_zone_at_a_push_target_is_spared(api: Api) -> None:
+    put_target(api, "inside", "corp.internal").raise_for_status()
+    assert put_pushed_service(api, "corp.internal").is_success
+
+
+def test_status_warns_of_a_private_address_that_a_push_target_has(api: Api) -> None:
+    put_pushed_service(api).raise_for_status()
+    put_target(api, "outside").raise_for_status()
+    (problem,) = [row for row in api.get("/v1/status").json()["problems"] if row["code"] == "private_address"]
+    assert "qdns push set TARGET --allow-private" in problem["text"]
+    assert problem["next"] == ["qdns", "push", "list"]
+
+
+def test_push_target_cannot_allow_it_before_the_upgrade_is_finished(api: Api) -> None:
+    api.cluster.state = replace(api.cluster.state, format=5)
+    assert put_target(api, "inside", allow_private=False).is_success
+    assert "qdns upgrade" in put_target(api, "inside", allow_private=True).text
+
+
 @pytest.mark.parametrize(("server", "is_refused"), [("11.0.0.53", True), ("10.0.0.53", False)])
 def test_import_is_judged_by_the_zone_that_it_creates(api: Api, server: str, is_refused: bool) -> None:
     reply = api.put("/v1/zones/new.zz/file", content=f"@ 60 NS ns\nns 60 A {server}\n@ 60 ALIAS vm.cloud.zz.")

@@ -31,7 +31,7 @@ def find_visitor_shares(state: State, stored: ServiceState) -> Shares:
     sites = Counter(member.site for member in state.all_members) or Counter([""])
     shares: Shares = defaultdict(float)
     for site, nodes in sites.items():
-        for row, share in _iter_shares(state, SelectionRules(state.whole, (site,)), stored, LEVELS_MAX):
+        for row, share in _iter_shares(state, SelectionRules(state, (site,)), stored, LEVELS_MAX):
             shares[row] += share * nodes / sites.total()
     return {row: share for row, share in shares.items() if share}
 

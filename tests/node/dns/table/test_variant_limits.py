@@ -11,7 +11,7 @@ from node.dns.table.render import Renderer
 from node.dns.table.variant_limits import VariantLimits, VariantsRefused
 from node.state.apply.classes import CLASS
 from node.state.model.class_types import ClientClass
-from node.state.model.command import PutService
+from node.state.model.command import BatchCommand, PutService
 from node.util.faults import faults
 from node.zone.name import from_text
 from node.zone.rrset import ANY, CNAME, RRSIG, A
@@ -19,7 +19,7 @@ from tests.support.dns.answer_table import AnswerTable, packet
 from tests.support.dns.classes import EU, FRA, NYC, OFFICE, OTHER, Server, by_site, by_weight, put, question
 from tests.support.dns.zones import zone
 from tests.support.state.classes import SIGN, for_class
-from tests.support.state.hosts import put_alias, record
+from tests.support.state.hosts import put_alias, record, unchecked
 from tests.support.state.machine import ZONE
 
 pytestmark = pytest.mark.usefixtures("reader")
@@ -55,6 +55,22 @@ def test_failed_endpoint_is_gone_before_all_names_are_rendered(monkeypatch: pyte
         assert FRA not in {server.data(label, f"11.0.{number}.1") for label in LABELS for number in range(6)}
         server.table.writer.render_deferred()
     assert not server.table.writer.has_deferred
+
+
+def test_variants_with_many_addresses_take_more_of_the_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each variant has one server of the weighted pool, and all the other addresses."""
+    monkeypatch.setattr(writer, "CHANGE_STEPS_MAX", 16_000)
+
+    def count_prepared(others: int) -> int:
+        addresses = [f"192.0.3.{last}" for last in range(others)]
+        server = Server(
+            by_weight("pool", "weighted"), unchecked("app.example.org", "pool.example.org", *addresses)
+        )
+        aliases = (put_alias(from_text(label, ZONE), ZONE, "app.example.org") for label in ALIASES)
+        server.do(BatchCommand(tuple(aliases)))
+        return sum(bool(server.table.answer(question(label))) for label in ALIASES)
+
+    assert count_prepared(60) < count_prepared(1)
 
 
 def test_deferred_name_of_one_class_stays_hidden_from_others(monkeypatch: pytest.MonkeyPatch) -> None:

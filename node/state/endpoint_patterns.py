@@ -7,7 +7,7 @@ import ipaddress
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 
-from node.health.service import Endpoint, endpoint_key, find_endpoint
+from node.health.service import Endpoint, endpoint_key, find_endpoint, split_class_address
 from node.state.endpoints import iter_endpoints
 from node.state.model.command_types import EndpointKey
 from node.state.state import ServiceState, State
@@ -27,7 +27,11 @@ def matching_keys(stored: ServiceState, pattern: str) -> Iterator[str]:
 
 
 def matches_endpoint(endpoint: Endpoint, pattern: str) -> bool:
-    """Return whether an address, a name, a pattern of these, a network, ``tag:`` or ``site:`` matches the endpoint."""
+    """Return whether an address, a name, a pattern of these, a network, ``tag:`` or ``site:`` matches the endpoint.
+
+    An address for a class names the same server, but no pattern or network matches it: a command for all internal
+    endpoints must not reach the public ones.
+    """
     kind, colon, value = pattern.partition(":")
     if colon and kind == "tag":
         return any(map(Glob(value.lower()).matches, map(str.lower, endpoint.tags)))
@@ -35,6 +39,8 @@ def matches_endpoint(endpoint: Endpoint, pattern: str) -> bool:
         return bool(endpoint.site) and Glob(value.lower()).matches(endpoint.site.lower())
     if "/" in pattern:
         return _is_in_network(endpoint.key, pattern)
+    if any(split_class_address(text)[1] == _read_key(pattern) for text in endpoint.class_addresses):
+        return True
     key_glob, name_glob = _endpoint_globs(pattern)
     return key_glob.matches(endpoint.key) or name_glob.matches(endpoint.name.lower())
 
@@ -42,11 +48,16 @@ def matches_endpoint(endpoint: Endpoint, pattern: str) -> bool:
 @lru_cache(maxsize=16)  # one pattern is compared with all endpoints, and IDNA is slow
 def _endpoint_globs(pattern: str) -> tuple[Glob, Glob]:
     """Return the pattern for addresses and host names, which are in ASCII, and the one for display names."""
+    return Glob(_read_key(pattern)), Glob(pattern.lower())
+
+
+@lru_cache(maxsize=16)
+def _read_key(pattern: str) -> str:
+    """Return a pattern as the keys of endpoints are written."""
     try:
-        key_pattern = endpoint_key(pattern.removeprefix("[").removesuffix("]"))
+        return endpoint_key(pattern.removeprefix("[").removesuffix("]"))
     except ValueError:
-        key_pattern = try_encode_labels(pattern).lower()
-    return Glob(key_pattern), Glob(pattern.lower())
+        return try_encode_labels(pattern).lower()
 
 
 def _is_in_network(address: str, text: str) -> bool:

@@ -9,6 +9,7 @@ from node.api.changed_answers import find_changed_answers
 from node.api.v1.zone_files import finding_rows
 from node.health.service import Endpoint
 from node.state.apply.classes import CLASS
+from node.state.endpoint_patterns import matching_keys
 from node.state.model.class_types import ClientClass
 from node.state.model.command import PutEndpoint
 from node.state.state import ZoneView
@@ -16,7 +17,7 @@ from node.state.zone_view import update_view
 from node.zone.name import from_text
 from tests.support.api.fake_cluster import ZONE, Api
 from tests.support.api.findings import ACCEPT, harms_of, warnings_of
-from tests.support.api.forms import hidden
+from tests.support.api.forms import button_fields, hidden
 from tests.support.api.pages import text
 from tests.support.state.hosts import COM
 from tests.support.state.regions import APP, CUSTOMER, EU, EU_1, US, TwoRegions
@@ -238,3 +239,23 @@ def test_the_search_finds_the_address_of_a_class(api: Api) -> None:
     api.put(path, json={"class_addresses": ["office=10.0.0.1"]}).raise_for_status()
     (row,) = api.get("/v1/search?q=10.0.0.1").json()["items"]
     assert row["note"] == "for office in place of 192.0.2.1, in DNS"
+
+
+def test_the_search_drains_and_undrains_a_server_by_its_address_for_a_class(api: Api) -> None:
+    path = f"/v1/services/{EU}/endpoints/192.0.2.1"
+    api.put(path, json={"class_addresses": ["office=10.0.0.1"]}).raise_for_status()
+    put_outer(api, mode="active-standby").raise_for_status()
+    search = "/search?q=10.0.0.1&switch_off=1"
+
+    preview_page = api.call("POST", "/services", data=button_fields(api.get(search), "Drain everywhere"))
+    api.call("POST", "/services", data=hidden(preview_page))
+    assert published(api, APP) == (EU, "192.0.2.2")
+    assert "It is still drained in" in text(api.get(search).text)
+
+
+@pytest.mark.parametrize("pattern", ["10.0.0.*", "10.0.0.0/8"])
+def test_no_pattern_matches_the_address_of_a_class(api: Api, pattern: str) -> None:
+    """The deletion of an internal network's endpoints must not delete public ones."""
+    path = f"/v1/services/{EU}/endpoints/192.0.2.1"
+    api.put(path, json={"class_addresses": ["office=10.0.0.1"]}).raise_for_status()
+    assert list(matching_keys(api.cluster.state.services[from_text(EU)], pattern)) == []

@@ -10,7 +10,7 @@ from node.state.model.command import PutService
 from node.state.model.command_types import EndpointKey, SetOverrides
 from node.zone.name import Name, from_text
 from tests.support.api.fake_cluster import WWW, Api
-from tests.support.api.forms import SERVICE, hidden, send
+from tests.support.api.forms import SERVICE, button_fields, hidden, send
 from tests.support.api.pages import text
 from tests.support.api.previews import commit
 from tests.support.api.waiting_primary import (
@@ -38,9 +38,7 @@ def override(api: Api, fqdn: Name) -> Override:
 def test_drain_everywhere_from_the_search_keeps_end_and_reason(api: Api) -> None:
     send(api, SERVICE, action="drain", endpoint=SERVER, reason="CHG-7", **{"for": "30m"})
     first = override(api, WWW)
-    page = api.get(f"/search?q={SERVER}&switch_off=1").text
-    (button,) = (form for form in page.split("<form") if "Drain everywhere" in form)
-    sent = dict(re.findall(r'name="(\w+)" value="([^"]*)"', button.partition("</form>")[0]))
+    sent = button_fields(api.get(f"/search?q={SERVER}&switch_off=1"), "Drain everywhere")
 
     preview = api.call("POST", "/services", data=sent)
     assert "The new drains end at" in text(preview.text)

@@ -22,6 +22,12 @@ def send(api: Api, path: str, /, **more: str) -> httpx.Response:
     return api.call("POST", path, data=fields(api.get(path), **more))
 
 
+def button_fields(page: httpx.Response, label: str) -> dict[str, str]:
+    """Return what the button with this label sends."""
+    (form,) = (form for form in page.text.split("<form") if label in form)
+    return dict(re.findall(r'name="(\w+)" value="([^"]*)"', form.partition("</form>")[0]))
+
+
 def hidden(page: httpx.Response) -> dict[str, str]:
     """Return the values of the hidden inputs and text areas of a preview page."""
     found = re.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)"', page.text)

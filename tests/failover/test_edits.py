@@ -69,8 +69,11 @@ SERVICE_VALUES: dict[str, Any] = {
     "family": "ipv4",
 }
 OTHER_SETTINGS = {
-    Endpoint: "name priority weight site tags",
-    Service: "fqdn zone mode prefer selection max_answers ttl ttl_min when_down fallback separate_families answer",
+    Endpoint: "name priority weight site tags class_addresses",
+    Service: (
+        "fqdn zone mode prefer selection max_answers ttl ttl_min when_down fallback separate_families answer "
+        "pool min_up"
+    ),
 }
 """These are about names and answers, not about the check."""
 

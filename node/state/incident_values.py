@@ -88,7 +88,9 @@ def find_main_name(values: Mapping[str, str]) -> str:
 def _list_trees(faults: Iterable[Fault]) -> list[FailingTree]:
     """Return the trees that the faults affect. Those with the most names and servers are the best known."""
     trees = {tree.top: tree for fault in faults for tree in fault.trees}
-    return sorted(trees.values(), key=lambda tree: (-len(tree.names), -len(tree.servers), tree.top))
+    return sorted(
+        trees.values(), key=lambda tree: (-len(tree.names), -len(tree.servers), format_name(tree.top))
+    )
 
 
 def _name_values(key: str, names: Sequence[Name]) -> dict[str, str]:

@@ -64,6 +64,7 @@ def test_every_event_is_listed_with_its_severity() -> None:
     assert listed == set(NAMES)
     assert rows == {name: event_severity(event(name)) for name in rows}
     ends = {
+        "incident.resolved",
         "endpoint.up",
         "endpoint.resolved",
         "endpoint.left",

@@ -227,12 +227,12 @@ def test_flapping_server(shift: Shift) -> None:
 
     for is_up in (True, False, True):
         shift.switch_server(is_up=is_up)
-    shift.wait_for_title("passes its check again, but stays drained")
+    shift.wait_for_title("Resolved: web1")
     shift.expect_activity(f"{FLAPPING} is down", "test drained", f"{FLAPPING} is up again")
-    server = "shop.example.org, www.example.org: web1"
+    names = "shop.example.org and www.example.org"
     assert shift.titles() == [
-        f"{server} is down (connection refused)",
-        f"{server} passes its check again, but stays drained",
+        f"web1 is down (connection refused); {names} are still served",
+        f"Resolved: web1 was down (connection refused); {names} were served",
     ]
 
 

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from node.notify.alert_periods import iter_switches, list_present_choices
 from node.notify.incidents import find_changes, split_changes
 from node.notify.notifier import Propose
-from node.notify.past_outages import begins_outage, find_past_outages, list_outage_events
+from node.notify.past_outages import begins_outage, find_new_outages, find_past_outages, list_outage_events
 from node.notify.settings import NotifierSettings
 from node.state.apply.incidents import find_incident_progress
 from node.state.incident_faults import find_suspects, has_failure
@@ -215,7 +215,9 @@ def _look(
     progress = find_incident_progress(state) or IncidentProgress(0, events_read or state.events_next)
     outage_events = list_outage_events(state, max(progress.events_read, events_read))
     past_outages = find_past_outages(state, outage_events)
-    changes = find_changes(state, suspects, past_outages, now_ms)
+    changes = find_changes(
+        state, suspects, now_ms, past_outages=past_outages, new_outages=find_new_outages(outage_events)
+    )
     # A receiver must not leave a filter with the entry that has the news for it.
     switches = (
         () if changes else tuple(iter_switches(state, choices, is_calm=not suspects and not state.incidents))

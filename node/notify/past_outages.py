@@ -28,6 +28,14 @@ def list_outage_events(state: State, first_number: int) -> list[Event]:
     return needed if any(map(begins_outage, needed)) else []
 
 
+def find_new_outages(events: Sequence[Event]) -> set[Name]:
+    """Return the services whose outage began in these events. The end of a maintenance only repeats an old one."""
+    starts = (
+        event for event in events if begins_outage(event) and event.data.get("cause") != "maintenance_ended"
+    )
+    return {from_text(event.subject) for event in starts}
+
+
 def find_past_outages(state: State, events: Sequence[Event]) -> set[Name]:
     """Return the services whose outage began in these events, and has ended or looks planned by now."""
     went_down = {(event.subject, event.index) for event in events if event.kind == "service.down"}

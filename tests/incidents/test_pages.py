@@ -51,6 +51,9 @@ CHOICES = (
 )
 """The receiver "switching" has each of these in turn. All have the public services."""
 
+SEEDS = (*range(4), 20)
+"""In 20, a name recovers and fails again between two looks of the leader, after its first alert was a single event."""
+
 Play = Callable[[IncidentCluster], Awaitable[None]]
 
 
@@ -208,7 +211,7 @@ def test_loss_of_the_leader_at_every_step(tmp_path: Path, is_stopped: bool) -> N
     assert losing_step > 40
 
 
-@pytest.mark.parametrize("seed", read_seeds("QDNS_INCIDENTS_SEEDS", range(6)))
+@pytest.mark.parametrize("seed", read_seeds("QDNS_INCIDENTS_SEEDS", SEEDS))
 def test_random_outages_of_trees(seed: int, tmp_path: Path) -> None:
     random = Random(seed)
     lines = []
@@ -322,7 +325,7 @@ def test_bug_raises_a_critical_alarm_and_brings_back_events(
     async def play(cluster: IncidentCluster) -> None:
         define_regions(cluster)
         with monkeypatch.context() as patch:
-            patch.setattr(incident_reporter, "find_changes", lambda *_: 1 // 0)
+            patch.setattr(incident_reporter, "find_changes", lambda *_, **__: 1 // 0)
             switch(cluster, EU_1, up=False)
             await asyncio.sleep(0.2)
             assert list_errors() == ["critical"]

@@ -38,7 +38,7 @@ def next_report(state: State) -> int:
 
 def report(hoster: Hoster) -> list[Event]:
     """Do what the leader does, and return the events."""
-    changes = find_changes(hoster.state, find_suspects(hoster.state), (), hoster.now_ms)
+    changes = find_changes(hoster.state, find_suspects(hoster.state), hoster.now_ms)
     return list(hoster.do(ReportIncident(next_report(hoster.state), changes=tuple(changes))).changed.events)
 
 
@@ -196,7 +196,7 @@ def test_an_incident_of_5000_names_and_servers_fits_into_an_entry() -> None:
         )
     state = replace(hoster.state, services=Map(services))
 
-    ((change,),) = split_changes(find_changes(state, find_suspects(state), (), hoster.now_ms))
+    ((change,),) = split_changes(find_changes(state, find_suspects(state), hoster.now_ms))
 
     assert (change.event_values["down_count"], change.event_values["servers_count"]) == ("5000", "5000")
     assert len(encode(Entry(ReportIncident(0, changes=(change,)), 1, ""))) < 100_000

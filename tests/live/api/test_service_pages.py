@@ -18,6 +18,7 @@ from tests.support.api.forms import SERVICE
 from tests.support.api.tokens import ADMIN, digest_of
 from tests.support.api_context import returning
 from tests.support.browser import BROWSER_MARKS, box_of, page_defects, page_of, run_in_thread, tab_to
+from tests.support.state.regions import APP, EU, EU_1, US_1, TwoRegions
 
 pytestmark = BROWSER_MARKS
 PHONE = {"width": 390, "height": 750}
@@ -192,6 +193,21 @@ def test_accessibility(cluster: FakeCluster) -> None:
             assert page_defects(page) == []
 
     run_in_thread(cluster, work)
+
+
+@pytest.mark.parametrize("viewport", [PHONE, DESKTOP])
+def test_accessibility_of_a_tree(viewport: Any) -> None:
+    regions = TwoRegions()
+    regions.begin_maintenance(EU)
+    regions.fail(EU_1, US_1)
+
+    def work(server: ApiServer) -> None:
+        with page_of(server, [], viewport=viewport) as page:
+            page.goto(f"/services/{APP}")
+            page.get_by_text("Where visitors go").wait_for()
+            assert page_defects(page) == []
+
+    run_in_thread(FakeCluster(regions.state, now_ms=regions.now_ms), work)
 
 
 def test_not_yet_safe_becomes_yes_and_the_drain_can_be_ended(

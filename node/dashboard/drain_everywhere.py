@@ -68,7 +68,7 @@ class UndrainOffer(NamedTuple):
 
 def find_undrain_offer(state: State, identity: Identity, addresses: Collection[str]) -> UndrainOffer:
     """Return where a server with these addresses or host names is drained."""
-    keys = []
+    keys: list[EndpointKey] = []
     for fqdn, stored in until_cancelled(state.services.items()):
         public = (key for (_, key), address in stored.class_addresses.items() if address in addresses)
         keys += (EndpointKey(fqdn, key) for key in (*addresses, *public))

@@ -66,10 +66,13 @@ def _summarize_state(service: ServiceSummary, endpoint: EndpointRow, *, is_pool:
 
     if state == "unresolved":
         return EndpointSummary(badge, tone, cause="the host name has no address", since_at=None, note="")
+    dead = service.dead_in_pools if is_pool and service.health.dead else ()
+    if endpoint.address in dead:
+        return EndpointSummary(STATES["down"].badge, STATES["down"].tone, "in its pool", None, "kept in DNS")
     if not service.checked and not is_pool and state == "up":  # a pool has checks of its own
         return EndpointSummary("Not checked", tone="", cause="", since_at=None, note="")
     if not endpoint.voted_on and not endpoint.host:
-        verdicts = [row.verdict for row in service.addresses_of(endpoint)]
+        verdicts = ["down" if row.address in dead else row.verdict for row in service.addresses_of(endpoint)]
         tone = "warn" if tone == "ok" and "down" in verdicts else tone
         return EndpointSummary(
             badge, tone, cause=describe_addresses(verdicts) if verdicts else "", since_at=None, note=""

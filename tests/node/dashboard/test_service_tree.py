@@ -2,6 +2,9 @@
 
 import pytest
 
+from node.api_types.builders.services import service_row
+from node.dashboard.badges import health_badge
+from node.dashboard.service_texts import summarize_endpoint
 from node.dashboard.service_tree import ALIASES_MAX, CHILDREN_MAX, ServiceTree, TreeRow, build_tree
 from node.health.service import IpAddress
 from node.state.state import State, ZoneView
@@ -144,3 +147,17 @@ def test_the_record_of_an_alias_shows_the_outage_of_its_tree() -> None:
     regions.fail(US_1, US_2)
 
     assert ">Outage<" in Api(FakeCluster(regions.state)).get("/zones/example.com").text
+
+
+def test_the_rows_of_a_service_do_not_call_a_dead_server_of_its_pool_up() -> None:
+    regions = TwoRegions()
+    regions.begin_maintenance(EU)
+    regions.fail(EU_1)
+    stored = regions.stored(APP)
+    service = service_row(regions.state, stored)
+
+    summaries = {row.address: summarize_endpoint(stored, service, row) for row in service.endpoints}
+
+    assert summaries[EU_1].badge == "Down"
+    assert summaries[EU].cause == "1 of 2 addresses up"
+    assert health_badge(regions.state, stored) == ("Failing, 3 of 4 up", "bad")

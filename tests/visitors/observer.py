@@ -287,7 +287,8 @@ class Observer:
                 continue  # secondaries have no classes
             records = _own_records(responses[name, type_], name)
             if may_vary:
-                is_equal = all(record in copy.records for record in records if record.type != "CNAME")
+                is_subset = all(record in copy.records for record in records if record.type != "CNAME")
+                is_equal = is_subset and bool(records) == bool(copy.records)
             else:
                 is_equal = records == copy.records
             if not is_equal:
@@ -303,11 +304,12 @@ class Observer:
         if name not in world.pools:
             return False
         pool = world.pools[name]
-        inner = (world.follow(key) for key in (*pool.keys, *pool.service.fallback_keys))
-        return any(map(self._may_vary, inner)) or (pool.service.prefer, pool.service.selection) != (
-            "none",
-            "all",
-        )
+        if (pool.service.prefer, pool.service.selection) != ("none", "all"):
+            return True
+        # A pool that is on standby, drained or down must not change the answer.
+        published = self._nodes.state.services[from_text(name)].published
+        keys = {*pool.keys, *pool.service.fallback_keys}.intersection(published)
+        return any(self._may_vary(world.follow(key)) for key in keys)
 
     def _check_explanation(self, resolver: Resolver, name: str, type_: str) -> None:
         responses, explained = self._nodes.explain(resolver, name, type_)

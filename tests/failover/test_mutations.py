@@ -42,7 +42,7 @@ MUTATIONS = {
         Prober, "_schedule_next", "self._isolation.needs_failure(probe)", "False", 727
     ),
     "an isolated node looks for the network": Mutation(
-        Prober, "_review_isolation", "self._probe_now(probe, now_s)", "pass", 145
+        Prober, "_review_isolation", "self._probe_now(probe, now_s)", "pass", 56
     ),
     "an undrained endpoint skips no turn": Mutation(
         Prober,

@@ -352,7 +352,7 @@ MUTATIONS = {
     ),
     # All views agree.
     "explain on the answering node": Mutation(
-        explain, "ClassViews", lambda original, _node: original(), "explain", 3
+        explain, "ClassViews", lambda original, _node: original(), "explain", 6
     ),
     "ttl of hints in a transfer": Mutation(transfer, "served_rrset", _transfer_stored_ttl, "secondary", 0),
 }

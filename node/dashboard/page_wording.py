@@ -35,6 +35,7 @@ _PHRASES = {
     r"an administrator for: qdns user set \S+ --reset-totp": "an administrator to reset your second factor",
     r" Ask another node: --api \S+": " Open another node.",
     r": qdns record set NAME A \S+ --ttl 300": "",
+    r"second addresses with --class-address": "second addresses, on the page of each endpoint",
     r"qdns stats --by client": "the page Traffic",
     r"qdns undo \S+ --dry-run": "",
 }
@@ -42,7 +43,7 @@ _PLACES = {
     "zone set": "the zone's Settings tab",
     "zone create": "Add zone",
     "zone follow": "the zone's Settings tab",
-    "record (?:set|remove) (?=[^;]*--class)": "Settings → Client classes",
+    "record (?:set|delete|remove) (?=[^;]*--class)": "Settings → Client classes",
     "record (?:set|delete|remove) (?=[^;]*--zone (?P<zone>[^\\s;,]+))": r"the Records tab of \g<zone>",
     "service set": "the service's Settings tab",
     "service failover": "Fail over on the page of that endpoint",

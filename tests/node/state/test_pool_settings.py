@@ -117,6 +117,18 @@ def test_neither_ipv6_nor_a_dead_address_makes_a_pool_whole() -> None:
     assert cluster.answer(APP) == IN_US
 
 
+@pytest.mark.parametrize("answer", ["addresses", "cname"])
+def test_a_dead_address_that_an_inner_pool_keeps_does_not_count(answer: str) -> None:
+    cluster = TwoRegions(fail_open=read_fail_open(2))
+    cluster.do(unchecked("near.example.org", EU, min_up=2, answer=answer))
+    cluster.do(unchecked("far.example.org", "near.example.org", US, mode="active-standby"))
+    cluster.fail(EU_1)
+    assert cluster.answer(EU) == IN_EU
+    assert cluster.answer("far.example.org") == IN_US
+    cluster.recover(EU_1)
+    assert cluster.answer("far.example.org") == IN_EU
+
+
 @pytest.mark.parametrize("between", [alias("near.example.org", EU), unchecked("near.example.org", EU)])
 def test_a_name_that_has_only_a_short_pool_is_short(between: Command) -> None:
     cluster = TwoRegions(min_up=2)

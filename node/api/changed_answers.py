@@ -122,6 +122,8 @@ class _ChosenAnswers:
         if isinstance(visible, ZoneView):  # the weights, sites and classes of other zones are hidden
             readable = {fqdn: row for fqdn, row in state.services.items() if row.zone in visible.readable}
             state = replace(state, services=Map(readable))
+        if isinstance(state, ZoneView):  # the rules would find the hidden pools in its source
+            state = replace(state, source=state)
         self._rules = {site: SelectionRules(state, (site,)) for site in ("", *self._node_sites)}
 
     def find(self, publisher: Publisher) -> _Answers:

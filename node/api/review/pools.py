@@ -4,6 +4,8 @@ from collections.abc import Iterator
 
 from node.api.review.outcome import Outcome
 from node.api.review.services import find_redefined
+from node.health.service import Service
+from node.state.endpoints import serving_keys
 from node.state.event_values import format_some
 from node.state.publishers import find_followers
 from node.state.state import AliasState, ServiceState, State
@@ -11,7 +13,7 @@ from node.state.tree import find_pools, find_users, iter_services
 from node.util import format_rules
 from node.util.cancellation import until_cancelled
 from node.util.shell import quote_word
-from node.zone.name import Name, format_name
+from node.zone.name import Name, format_name, from_text
 
 
 def iter_shifted_load_warnings(outcome: Outcome) -> Iterator[str]:
@@ -59,6 +61,37 @@ def _find_outnumbered_pools(state: State, outer: ServiceState) -> set[str]:
             endpoint.key
         )
     return {key for keys in together.values() if keys - weighted for key in keys & weighted}
+
+
+def iter_short_pool_warnings(outcome: Outcome) -> Iterator[str]:
+    """Warn if a write makes a pool short, and so takes its visitors, as the replacement of a server can."""
+    subjects = (event.subject for event in outcome.events if event.kind == "service.records_changed")
+    users: dict[str, list[Service]] = {}
+    for fqdn in until_cancelled(map(from_text, dict.fromkeys(subjects))):
+        old = outcome.before.services.get(fqdn)
+        new = outcome.visible.services.get(fqdn)
+        if old is not None and new is not None:
+            for key in _find_left_short_pools(old, new):
+                users.setdefault(key, []).append(new.service)
+
+    for key, services in users.items():
+        names = format_some([format_name(service.fqdn) for service in services])
+        text = f"{key} has fewer working servers than its min_up, so the visitors of {names} leave it"
+        if manual := [service for service in services if service.failback.kind == "manual"]:
+            place = quote_word(f"{format_name(manual[0].fqdn)}/{key}")
+            text += (
+                f"; when it has enough again, they wait for a manual failback: qdns endpoint failback {place}"
+            )
+        yield text
+
+
+def _find_left_short_pools(old: ServiceState, new: ServiceState) -> list[str]:
+    """An empty pool is left out: whoever drains all of it wants the visitors to leave."""
+    short = {key for key, host in new.hosts.items() if host.is_short and not host.is_empty}
+    if not short:
+        return []
+    left = short.intersection(serving_keys(old)).difference(serving_keys(new))
+    return sorted(key for key in left if not old.hosts[key].is_short)
 
 
 def iter_mark_suggestions(outcome: Outcome) -> Iterator[str]:

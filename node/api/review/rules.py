@@ -142,6 +142,7 @@ RULES = (
     ReviewRule("record_adjusted", records.iter_adjustment_warnings, is_for_records=True),
     ReviewRule("service_note", services.iter_service_warnings),
     ReviewRule("class_record_fixed", fixed_records.iter_fixed_record_warnings),
+    ReviewRule("pool_short", pools.iter_short_pool_warnings, is_for_records=True),
     ReviewRule("pool_load_shifted", pools.iter_shifted_load_warnings),
     ReviewRule("pool_unmarked", pools.iter_mark_suggestions),
     ReviewRule("maintenance_above", maintenance.iter_maintenance_warnings),

@@ -8,18 +8,21 @@ import pytest
 from node.api.changed_answers import find_changed_answers
 from node.api.v1.zone_files import finding_rows
 from node.health.service import Endpoint
+from node.state import tree
 from node.state.apply.classes import CLASS
 from node.state.endpoint_patterns import matching_keys
 from node.state.model.class_types import ClientClass
-from node.state.model.command import PutEndpoint
+from node.state.model.command import PutEndpoint, PutZone
 from node.state.state import ZoneView
 from node.state.zone_view import update_view
 from node.zone.name import from_text
+from tests.support.api.authentication import bearer, with_token
 from tests.support.api.fake_cluster import ZONE, Api
 from tests.support.api.findings import ACCEPT, harms_of, warnings_of
 from tests.support.api.forms import button_fields, hidden
 from tests.support.api.pages import text
-from tests.support.state.hosts import COM
+from tests.support.state.hosts import COM, alias
+from tests.support.state.machine import SETTINGS
 from tests.support.state.regions import APP, CUSTOMER, EU, EU_1, US, TwoRegions
 
 SERVERS = {EU: ("192.0.2.1", "192.0.2.2"), US: ("192.0.2.3", "192.0.2.4")}
@@ -100,6 +103,43 @@ def test_weights_in_one_of_two_active_pools_get_a_warning(api: Api) -> None:
 def test_weights_in_a_pool_that_answers_alone_get_no_warning(api: Api, keys: dict[str, str]) -> None:
     put_outer(api, **keys).raise_for_status()
     assert "--selection" not in said(put_pool(api, EU, selection="weighted"))
+
+
+@pytest.mark.parametrize("failback", ["auto", "manual"])
+def test_a_replacement_that_makes_a_pool_short_gets_a_warning(api: Api, failback: str) -> None:
+    put_pool(api, EU, min_up=2).raise_for_status()
+    put_outer(api, mode="active-standby", failback=failback).raise_for_status()
+    keys = {"min_up": 2, "endpoints": ["192.0.2.1", "192.0.2.5"]}
+    findings = put_pool(api, EU, "?dry_run=true", **keys).json()["findings"]
+    assert [finding["code"] for finding in findings] == ["pool_short"]
+
+    warnings = said(put_pool(api, EU, **keys))
+    assert published(api, APP) == (US, *SERVERS[US])
+    assert f"{EU} has fewer working servers than its min_up, so the visitors of {APP} leave it" in warnings
+    assert (f"qdns endpoint failback {APP}/{EU}" in warnings) == (failback == "manual")
+
+
+def test_a_short_pool_on_standby_gets_no_warning(api: Api) -> None:
+    put_pool(api, US, min_up=2).raise_for_status()
+    put_outer(api, mode="active-standby").raise_for_status()
+    assert "min_up" not in said(put_pool(api, US, min_up=2, endpoints=["192.0.2.3", "192.0.2.5"]))
+
+
+def test_a_tree_that_is_too_large_for_weights_is_reported(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tree, "ADDRESSES_BELOW_MAX", 3)
+    warning = "the weights and prefer of its pools have no effect"
+    assert warning not in said(put_outer(api))
+
+    put_pool(api, EU, selection="weighted").raise_for_status()
+    api.cluster.do(alias("shop.example.org", APP))
+    assert warning in said(put_outer(api, ttl=30))
+    for path in (
+        "/v1/status",
+        f"/v1/explain?name={APP}",
+        "/v1/explain?name=shop.example.org",
+        f"/services/{APP}",
+    ):
+        assert warning in api.get(path).text.lower(), path
 
 
 def test_the_refusal_of_weights_above_standbys_points_to_the_pool(api: Api) -> None:
@@ -183,6 +223,46 @@ def test_a_preview_hides_the_classes_of_a_pool_in_another_zone() -> None:
     assert CUSTOMER in {row.name for row in find_changed_answers(before, before, cluster.state, changed)}
     view = update_view(ZoneView(readable=frozenset([COM])), before)
     assert find_changed_answers(view, before, cluster.state, changed) == []
+
+
+def as_customer(api: Api) -> Api:
+    """Return a client that is limited to example.com, where an administrator has put a service above the pools."""
+    api.cluster.do(PutZone(COM, SETTINGS))
+    put_service(api, CUSTOMER, healthcheck="none", endpoints=[EU, US]).raise_for_status()
+    return with_token(api.cluster, "write zone=example.com")
+
+
+def test_the_preview_of_a_customer_shows_no_change_for_the_weights_of_hidden_pools(api: Api) -> None:
+    endpoints = [{"address": "192.0.2.1"}, {"address": "192.0.2.2", "site": "us"}]
+    put_pool(api, EU, prefer="nearest", endpoints=endpoints).raise_for_status()
+    customer = as_customer(api)
+    body = {"healthcheck": "none", "endpoints": [EU, US], "ttl": 3}
+    index = (
+        customer.put(f"/v1/services/{CUSTOMER}", json=body, headers=bearer()).raise_for_status().json()["index"]
+    )
+    response = customer.get(f"/v1/audit/{index}/undo", headers=bearer())
+    rows = response.raise_for_status().json()["answers"]
+    assert [(row["clients"], row["before"] == row["after"]) for row in rows] == [("", True)]
+
+
+def test_a_customer_reads_no_address_of_a_class_in_another_zone(api: Api) -> None:
+    customer = as_customer(api)
+    api.put(
+        f"/v1/services/{EU}/endpoints/{EU_1}", json={"class_addresses": ["office=10.0.0.1"]}
+    ).raise_for_status()
+    paths = (
+        f"/v1/explain?name={CUSTOMER}&from=10.9.9.9",
+        f"/query?name={CUSTOMER}&from=10.9.9.9",
+        f"/v1/services/{CUSTOMER}",
+        f"/services/{CUSTOMER}",
+        "/v1/search?q=10.0.0.0/8",
+        "/v1/search?q=office",
+        "/v1/audit",
+        "/v1/events",
+        "/v1/status",
+    )
+    for path in paths:
+        assert "10.0.0.1" not in customer.get(path, headers=bearer()).raise_for_status().text, path
 
 
 def test_a_class_and_its_addresses_are_undone_and_redone_together(api: Api) -> None:

@@ -225,6 +225,7 @@ NO_ADVICE = {
     "docs/index.md:Pages by task": "[replace a node]",
     "docs/tutorial.md:Tutorial: set up three name servers": "and replace a machine",
     f"{_NODE}:log_level": "is reset when the node",
+    "node/api/review/maintenance.py:iter_maintenance_warnings": "to move their visitors away",
     "node/api/v1/dnssec.py:unsign": "remove dnssec there on all nodes",
     "node/api/v1/settings.py:put_settings": "Replace the settings of all nodes",
     "node/dashboard/templates/new_zone.html.j2": "Leave this empty to use the nodes",

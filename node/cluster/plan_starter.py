@@ -38,13 +38,10 @@ class PlanStarter:
         self._plans: tuple[ScheduledPlan, ...] = ()
         """The plans of ``_schedule``."""
         self._retries_s: dict[ScheduledChange, float] = {}
-        """When each blocked plan is tried again, by its terms."""
+        """When each plan that is due is tried again, by its terms; 0 before the first attempt."""
 
-    async def start_due(self, node: str, now_ms: int) -> bool:
-        """Start the plans whose time has come, and give up those whose time is over.
-
-        Return whether each has had its first attempt. Otherwise the next round goes on.
-        """
+    async def start_due(self, node: str, now_ms: int) -> None:
+        """Start the plans whose time has come, and give up those whose time is over."""
         schedule = self._cluster.state.schedule
         if schedule is not self._schedule:  # thousands of rows would hold up the event loop
             self._plans = await asyncio.to_thread(stored_plans, schedule) if schedule else ()
@@ -53,16 +50,16 @@ class PlanStarter:
         self._retries_s = {plan.terms: self._retries_s.get(plan.terms, 0.0) for plan in due}
         end_s = self._monotonic_s() + _ROUND_S_MAX
 
-        # Plans that are blocked come last, so that many of them cannot delay a new one.
+        # Plans that have had an attempt come last, so that they cannot delay a new one.
         for plan in sorted(due, key=lambda plan: self._retries_s[plan.terms]):
             if self._monotonic_s() >= end_s:
-                return self._retries_s[plan.terms] > 0
+                return
             if plan.terms.has_ended(now_ms):
                 logger.warning("schedule.missed", id=plan.terms.id)
                 await self._report(node, ReportSchedule(plan.terms.id, plan.services, "missed"))
             elif self._retries_s[plan.terms] <= self._monotonic_s():
+                self._retries_s[plan.terms] = self._monotonic_s()
                 await self._try_plan(node, plan)
-        return True
 
     async def _try_plan(self, node: str, plan: ScheduledPlan) -> None:
         state = self._cluster.state  # it has the plans that this round has started so far

@@ -90,6 +90,12 @@ def rows_by_service(schedule: Schedule) -> Mapping[Name, Sequence[ScheduleRow]]:
     return by_service
 
 
+def has_waiting_plan(state: State, fqdn: Name, now_ms: int) -> bool:
+    """Return whether a plan of a service is due, and the leader has yet to start it or to find it blocked."""
+    rows = rows_by_service(state.schedule).get(fqdn, ())
+    return any(row.spec.from_ms <= now_ms and not row.blocked for row in rows)
+
+
 def list_plans(state: State) -> tuple[ScheduledPlan, ...]:
     """Return all plans, in the order of their starts."""
     return join_rows((*state.schedule.values(), *_iter_older_rows(state.services.values())))

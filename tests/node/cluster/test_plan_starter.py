@@ -5,9 +5,11 @@ from typing import Any
 import pytest
 
 from node.cluster.plan_starter import RETRY_S
+from node.cluster.proposer import QUEUE_FULL
 from node.state.apply.quotas import zone_usage
 from node.state.event_queries import newest_events
-from node.state.model.command_types import EndpointKey, SetMaintenance, SetOverrides
+from node.state.model.command import named_services
+from node.state.model.command_types import ApplySchedule, EndpointKey, SetMaintenance, SetOverrides
 from node.zone.name import from_text
 from raft.proposal import NotCommitted, Outcome
 from tests.support.api.customers import BLUE, GREEN, add_customers
@@ -254,6 +256,65 @@ def test_maintenances_in_a_row_have_no_gap_if_the_starts_need_several_rounds(
     leader.run_at(START_S + 5)
     assert list_plans(api) == []
     assert "maintenance.ended" not in event_kinds(api)
+
+
+def test_drains_in_a_row_have_no_gap_if_an_operator_acts_at_the_start(api: Api, leader: Leader) -> None:
+    api.put(f"{SERVICE}/endpoints/{ONE}/drain", json={"for_s": START_S})
+    plan_drain(api, ONE)
+    api.cluster.before = lambda: api.cluster.do(SetOverrides((EndpointKey(WWW, SIX),), "drain"))
+    leader.run_at(START_S)
+    assert len(list_plans(api)) == 1
+    leader.run_at(START_S + 1)
+    assert "endpoint.override_cleared" not in event_kinds(api)
+    assert drains(api)[ONE].until_ms == NOW_MS + 1000 * END_S
+
+
+def test_no_entry_ends_a_drain_before_the_next_has_begun(api: Api) -> None:
+    """The leader also proposes this command for other work, such as stale publishers."""
+    api.put(f"{SERVICE}/endpoints/{ONE}/drain", json={"for_s": START_S})
+    plan_drain(api, ONE)
+    api.cluster.do(ApplySchedule(NOW_MS + 1000 * START_S))
+    assert ONE in drains(api)
+
+
+def test_blocked_plan_holds_up_no_timer(api: Api, leader: Leader) -> None:
+    api.put(f"{SERVICE}/endpoints/{ONE}/drain", json={"for_s": START_S})
+    plan_drain(api, TWO)
+    leader.run_at(START_S)
+    assert list_plans(api)[0]["blocked"]
+    assert not drains(api)
+
+
+@pytest.fixture(name="stuck_plans")
+def _stuck_plans(api: Api, leader: Leader, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Two early plans of a customer, whose starts each wait in vain for longer than a round."""
+    add_customers(api.cluster, "a.shop", "b.shop")
+    for fqdn in ("www.a.shop", "www.b.shop"):
+        plan_maintenance(api, fqdn, after_s=START_S - 1)
+    propose = leader.propose
+
+    async def propose_in_vain(command: Any, **how: Any) -> Outcome:
+        if named_services(command) <= {WWW}:
+            return await propose(command, **how)
+        api.cluster.now_ms += 2_000
+        return QUEUE_FULL
+
+    monkeypatch.setattr(leader, "propose", propose_in_vain)
+
+
+@pytest.mark.usefixtures("stuck_plans")
+def test_stuck_plans_hold_up_no_timer_of_another_service(api: Api, leader: Leader) -> None:
+    api.put(f"{SERVICE}/endpoints/{ONE}/drain", json={"for_s": START_S})
+    leader.run_at(START_S)
+    assert not drains(api)
+
+
+@pytest.mark.usefixtures("stuck_plans")
+def test_stuck_plans_take_turns_with_the_others(api: Api, leader: Leader) -> None:
+    plan_drain(api, ONE)
+    for turn in range(3):
+        leader.run_at(START_S + 3 * turn)
+    assert ONE in drains(api)
 
 
 def test_each_of_several_maintenances_takes_place(api: Api, leader: Leader) -> None:

@@ -90,6 +90,12 @@ def test_cname_that_becomes_addresses_is_refused(api: Api) -> None:
     assert "the private address" in put_service(api, "vm.cloud.zz").text
 
 
+def test_cname_that_becomes_addresses_gets_only_the_public_ones(api: Api) -> None:
+    put_service(api, "mixed.cloud.zz", answer="cname")
+    put_service(api, "mixed.cloud.zz").raise_for_status()
+    assert api.get(SERVICE).json()["hosts"][0]["addresses"] == [PUBLIC]
+
+
 def put_target(api: Api, name: str, zone: str = "pushed.zz", **keys: Any) -> Any:
     body = {"type": "rfc2136", "server": f"192.0.2.53:{len(name)}", "zones": [zone]} | keys
     return api.put(f"/v1/push/{name}", json=body)

@@ -148,7 +148,8 @@ def _assess_tree(state: State, top: Name, names: tuple[Name, ...]) -> FailingTre
 
 
 def _iter_servers(state: State, publisher: Publisher, health: NameHealth) -> Iterator[Cause]:
-    forced = [cause for stored in iter_services(state, publisher) for cause in _iter_forced(state, stored)]
+    overridden = [stored for stored in iter_services(state, publisher) if stored.overrides]
+    forced = [cause for stored in overridden for cause in _iter_forced(state, stored)]
     if health.is_in_maintenance:
         forced = [cause._replace(is_planned=True) for cause in forced]
     for cause in (*health.causes, *forced):
@@ -162,7 +163,7 @@ def _iter_forced(state: State, stored: ServiceState) -> Iterator[Cause]:
     The force decides the answer, so they are no causes. But one that is forced up gets visitors, and one that is forced
     down cannot take them back.
     """
-    forced = effective_overrides(stored).keys() - drained_keys(stored) if stored.overrides else ()
+    forced = effective_overrides(stored).keys() - drained_keys(stored)
     if not forced:
         return
     pools = find_pools(state, stored)
@@ -211,7 +212,7 @@ def select_faults(
         if not names:
             continue
 
-        tree = whole_tree._replace(names=names)
+        tree = whole_tree if names == whole_tree.names else whole_tree._replace(names=names)
         for name in names if tree.outage else ():
             faults[name, ""] = Fault(name, "", "", [tree], tree.is_expected)
         for server in tree.servers:

@@ -61,7 +61,7 @@ LIMITS = {
         "health.service:FALLBACKS_MAX": "Fallback addresses of one service",
         "health.service:TAGS_MAX": "Tags of one endpoint",
         "health.hosts:LEVELS_MAX": "Services and ALIAS records in a chain where each points to the next",
-        ":POOLS_SIZE_MAX": (
+        "state.tree:ADDRESSES_BELOW_MAX": (
             "Addresses below a service, counted in each pool and for each way to it; with more, the weights and "
             "`prefer` of its pools do not apply, and the status warns"
         ),

@@ -7,8 +7,10 @@ from msgspec.structs import replace
 
 from node.notify.alert_periods import list_filters
 from node.notify.settings import Receiver
-from node.state.notification import SEVERITIES, event_severity, is_incident
+from node.state.notification import SEVERITIES, event_severity, falls_to_warning, is_incident
 from node.state.state import Event, ReceiverProgress
+
+_KEYS_OF_ENDED_OUTAGES = ("before", "ended_outages", "was_down", "was_down_count", "fail_open")
 
 
 @dataclass(slots=True)
@@ -46,9 +48,9 @@ def as_sent(receiver: Receiver, event: Event) -> Event:
 
 
 def is_rising(event: Event) -> bool:
-    """Return whether an event makes an incident critical."""
+    """Return whether an event makes an incident critical, or an old outage worse."""
     is_critical = event.kind == "incident.active" and event.data.get("severity") == "critical"
-    return is_critical and event.data.get("before") != "critical"
+    return is_critical and (event.data.get("before") != "critical" or "escalated_from" in event.data)
 
 
 def may_wait(events: Sequence[Event]) -> bool:
@@ -71,9 +73,17 @@ def without_outdated(receiver: Receiver, due: Sequence[tuple[int, Event]]) -> li
             item = latest[event.subject] = DueEvent([], event, is_first="before" not in event.data)
             kept.append(item)
         item.numbers.append(number)
-        item.event = event
+        item.event = _with_end_of_outages(event, item.event)
         item.has_new_outage = item.has_new_outage or "new_outages" in event.data
     return kept
+
+
+def _with_end_of_outages(event: Event, replaced: Event) -> Event:
+    """If the event that has ended the outages is replaced by a further warning, that one must tell it."""
+    if not falls_to_warning(replaced) or (event.kind, event_severity(event)) != ("incident.active", "warning"):
+        return event
+    ended = {key: value for key, value in replaced.data.items() if key in _KEYS_OF_ENDED_OUTAGES}
+    return replace(event, data={**event.data, **ended})
 
 
 def _can_replace(receiver: Receiver, earlier: DueEvent, event: Event) -> bool:

@@ -21,7 +21,7 @@ from node.state.apply.incidents import find_incident_progress
 from node.state.incident_faults import find_suspects, has_failure
 from node.state.model.incident_types import AlertChoice, IncidentProgress, ReportIncident
 from node.state.publishers import find_publisher
-from node.state.state import Accepted, Changed, State
+from node.state.state import Changed, Refused, State
 from node.util import format_rules
 from node.util.faults import Fault, faults
 from node.util.threads import run_in_own_thread
@@ -38,6 +38,7 @@ _POLL_S = 0.5
 _RETRY_S = 0.25
 _CRASH_RETRY_S = 5.0
 _CHANGES_IN_LOOP_MAX = 100
+_PASSING_REFUSALS = ("conflict", "stale", "postponed")
 _FAILED = "incidents.failed"
 
 
@@ -100,7 +101,13 @@ class IncidentReporter:
             while True:
                 await self._wake.wait()
                 self._wake.clear()
-                if pause_s := await self._run_once():
+                try:
+                    pause_s = await self._run_once()
+                except Exception:
+                    logger.exception(_FAILED)
+                    await self._handle_crash()
+                    pause_s = _CRASH_RETRY_S
+                if pause_s:
                     await asyncio.sleep(pause_s)
 
     async def _poll(self) -> None:
@@ -128,17 +135,11 @@ class IncidentReporter:
         work = partial(
             _look, state, self._suspects, changed, self._events_read, self._list_choices(), self._wall_ms()
         )
-        try:
-            look = await run_in_own_thread(self, work)
-        except Exception:
-            logger.exception(_FAILED)
-            await self._handle_crash()
-            return _CRASH_RETRY_S
-        self._end_alarm()
-
+        look = await run_in_own_thread(self, work)
         self._suspects = look.suspects
         is_reported = await self._report(look.reports)
         if is_reported:
+            self._end_alarm()
             self._events_read = state.events_next
         if not (is_reported and look.is_last):
             self._is_due = True
@@ -164,10 +165,17 @@ class IncidentReporter:
         return {name: receiver.subscription.choice for name, receiver in self._settings().receivers.items()}
 
     async def _report(self, reports: Sequence[ReportIncident]) -> bool:
-        """Return whether the log has all of them. Each builds on the one before."""
+        """Return whether the log has all of them. Each builds on the one before.
+
+        Raises ``RuntimeError`` after a refusal that a repetition would meet again.
+        """
         for report in reports:
             outcome = await self._propose(report)
-            if not (isinstance(outcome, Committed) and isinstance(outcome.result, Accepted)):
+            if not isinstance(outcome, Committed):
+                return False
+            if isinstance(outcome.result, Refused):
+                if outcome.result.code not in _PASSING_REFUSALS:
+                    raise RuntimeError(f"the log refuses a report: {outcome.result.detail}")
                 return False
         return True
 
@@ -188,8 +196,8 @@ class IncidentReporter:
         }
         if switches := tuple(iter_switches(state, choices, is_calm=False)):
             progress = find_incident_progress(state) or IncidentProgress()
-            await self._report(
-                [ReportIncident(progress.reports, switches=switches, events_seen=state.events_next)]
+            await self._propose(
+                ReportIncident(progress.reports, switches=switches, events_seen=state.events_next)
             )
 
 

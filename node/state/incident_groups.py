@@ -6,10 +6,11 @@ because they notice its failure one by one.
 
 from collections import defaultdict
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
+from functools import cached_property
 
 from node.state.endpoints import iter_endpoints
 from node.state.incident_faults import FAULT_ID_BYTES, Fault
-from node.state.state import State
+from node.state.state import ServiceState, State
 
 _Link = Hashable
 """What faults can share: the name of a service, the key of a server, or a pair of "site" and a site."""
@@ -17,8 +18,36 @@ _Unit = Hashable
 """Stands for faults that always belong together: the key of their server, or the top of the tree that is down."""
 
 
+class Places:
+    """Finds where a server is in use. It reads all services only once, so the filters of a State should share it."""
+
+    def __init__(self, state: State) -> None:
+        self.state = state
+
+    @cached_property
+    def _services(self) -> dict[_Unit, list[ServiceState]]:
+        by_server: dict[_Unit, list[ServiceState]] = defaultdict(list)
+        for stored in self.state.services.values():
+            for key, _ in stored.endpoints:
+                by_server[key].append(stored)
+        return by_server
+
+    def add_to(self, links: Mapping[_Unit, set[_Link]]) -> None:
+        """Add to the links of each server all the services and sites that have it."""
+        services = {stored.service.fqdn: stored for unit in links for stored in self._services.get(unit, ())}
+        for fqdn, stored in services.items():
+            for endpoint, _ in iter_endpoints(stored):
+                if endpoint.key in links:
+                    links[endpoint.key].add(fqdn)
+                    if endpoint.site:
+                        links[endpoint.key].add(("site", endpoint.site))
+
+
 def group_faults(
-    state: State, faults: Sequence[Fault], open_groups: Sequence[Sequence[Fault]] = ()
+    state: State,
+    faults: Sequence[Fault],
+    open_groups: Sequence[Sequence[Fault]] = (),
+    places: Places | None = None,
 ) -> list[list[Fault]]:
     """Return the faults in groups, in time linear in the faults and in what they affect.
 
@@ -31,7 +60,8 @@ def group_faults(
     if not open_groups and len({tree.top for fault in faults for tree in fault.trees}) == 1:
         return [sorted(faults, key=lambda fault: fault.key)]
 
-    links = _find_links(state, [*faults, *(fault for group in open_groups for fault in group)])
+    links = _find_links([*faults, *(fault for group in open_groups for fault in group)])
+    (places or Places(state)).add_to(links)
     waiting: dict[_Unit, list[Fault]] = defaultdict(list)
     for fault in faults:
         waiting[_unit_of(fault)].append(fault)
@@ -68,7 +98,7 @@ def _unit_of(fault: Fault) -> _Unit:
     return fault.server or fault.trees[0].top
 
 
-def _find_links(state: State, faults: Collection[Fault]) -> dict[_Unit, set[_Link]]:
+def _find_links(faults: Collection[Fault]) -> dict[_Unit, set[_Link]]:
     links: dict[_Unit, set[_Link]] = {}
     for fault in faults:
         unit = _unit_of(fault)
@@ -76,16 +106,4 @@ def _find_links(state: State, faults: Collection[Fault]) -> dict[_Unit, set[_Lin
             links.setdefault(unit, {unit}).update(tree.top for tree in fault.trees)
         elif unit not in links:
             links[unit] = {unit, *(server.key for server in fault.trees[0].servers)}
-    _add_places(state, links)
     return links
-
-
-def _add_places(state: State, links: Mapping[_Unit, set[_Link]]) -> None:
-    """Add to the links of each server all the services and sites that have it."""
-    for fqdn, stored in state.services.items():
-        if any(key in links for key, _ in stored.endpoints):
-            for (key, _), (endpoint, _) in zip(stored.endpoints, iter_endpoints(stored), strict=True):
-                if key in links:
-                    links[key].add(fqdn)
-                    if endpoint.site:
-                        links[key].add(("site", endpoint.site))

@@ -26,8 +26,13 @@ def severity_of(faults: Iterable[Fault]) -> Severity:
     return "critical" if any(not fault.server for fault in faults) else "warning"
 
 
-def describe_faults(state: State, faults: Sequence[Fault]) -> dict[str, str]:
-    """Return the severity, the names that are down and those that are served, and the servers with their sites."""
+def describe_faults(
+    state: State, faults: Sequence[Fault], zones: Collection[Name] | None = None
+) -> dict[str, str]:
+    """Return the severity, the names that are down and those that are served, and the servers with their sites.
+
+    With ``zones``, the servers of the services in other zones are only counted.
+    """
     outages = [fault for fault in faults if not fault.server]
     servers = [fault for fault in faults if fault.server]
     down = _list_trees(outages)
@@ -45,14 +50,38 @@ def describe_faults(state: State, faults: Sequence[Fault]) -> dict[str, str]:
         values["outage"] = kinds.pop()
     if down and all(_has_only_failed_endpoints(state.services.get(tree.top)) for tree in down):
         values["cause"] = "all_endpoints"
+    if any(_is_held_open(state.services.get(tree.top)) for tree in down):
+        values["fail_open"] = "active"
     values |= _name_values("served", [name for tree in served for name in tree.names])
-    values |= _server_values(state, servers)
+
+    shown = [fault for fault in servers if zones is None or state.services[fault.name].zone in zones]
+    values |= _server_values(state, shown)
+    if len(shown) < len(servers):
+        return values | {"servers_count": str(len({fault.server for fault in servers}))}
 
     failed_sites = {fault.site for fault in servers}
     if failed_sites and "" not in failed_sites:
         values |= _site_values("sites", sorted(failed_sites))
         values |= _site_values("sites_in_use", _find_other_sites(state, served, failed_sites))
     return values
+
+
+def _is_held_open(stored: ServiceState | None) -> bool:
+    """Return whether a service is in a fail-open that its first working server may not end."""
+    return (
+        stored is not None
+        and stored.fail_open
+        and stored.service.fail_open.is_too_few(1, len(stored.endpoints))
+    )
+
+
+def describe_fail_open_end(state: State, former_values: Mapping[str, str]) -> dict[str, str]:
+    """Return the value that says that the fail-open of a former description has ended; none if a name was deleted."""
+    if "fail_open" not in former_values:
+        return {}
+    publishers = [find_publisher(state, from_text(name)) for name in former_values["down"].split()]
+    has_ended = all(publisher and not assess_name(state, publisher).has_outage for publisher in publishers)
+    return {"fail_open": "ended"} if has_ended else {}
 
 
 def describe_end(state: State, worst_values: Mapping[str, str]) -> dict[str, str]:
@@ -73,7 +102,8 @@ def describe_end(state: State, worst_values: Mapping[str, str]) -> dict[str, str
         and len(publishers) == len(names)
         and all(assess_name(state, publisher).impact in ("served", "degraded") for publisher in publishers)
     )
-    return {**worst_values, "recovered": "true"} if has_recovered else dict(worst_values)
+    values = {key: value for key, value in worst_values.items() if key != "fail_open"}
+    return values | {"recovered": "true"} if has_recovered else values
 
 
 def _has_only_failed_endpoints(stored: ServiceState | None) -> bool:

@@ -14,9 +14,12 @@ import msgspec
 import pytest
 from structlog.testing import capture_logs
 
+from node.health.fail_open import FailOpen
 from node.notify import incident_reporter
 from node.notify.settings import Chat, Receiver, Subscription
-from node.state.model.command import CastVotes, HealthVote, PutZone, SetFormat
+from node.state.model.command import CastVotes, Command, HealthVote, PutZone, RequestId, SetFormat
+from node.state.model.incident_types import ReportIncident
+from node.state.state import Refused, Result
 from node.util.faults import faults
 from node.zone.name import from_text
 from raft.formats import FORMAT
@@ -38,7 +41,8 @@ from tests.support.state.regions import APP, CUSTOMER, EU, EU_1, US, US_1
 
 WWW = "www.example.org"
 WWW_1 = "192.0.2.9"
-SERVICES = {EU_1: EU, US_1: US, WWW_1: WWW}
+WWW_2 = "192.0.2.10"
+SERVICES = {EU_1: EU, US_1: US, WWW_1: WWW, WWW_2: WWW}
 INCIDENTS = Subscription(alerts="incidents")
 PAGER = Receiver("pager", Chat("pagerduty://key@token"), replace(INCIDENTS, severity="critical"))
 CHAT = Receiver("chat", Chat("ntfy://chat.example.net/dns"), INCIDENTS)
@@ -146,10 +150,10 @@ def test_messages_while_two_regions_fail_in_turn(tmp_path: Path) -> None:
     cluster = run(tmp_path, [PAGER, CUSTOMER_HOOK], play)
 
     assert [body["text"] for body in list_received(cluster.inboxes["customer"])] == [
-        "shop.example.com: 192.0.2.1 is down; visitors are still served",
-        "shop.example.com is down; 192.0.2.1 and 192.0.2.3 are down",
-        "shop.example.com: 192.0.2.1 is down; visitors are served",
-        "Resolved: shop.example.com is served again; 192.0.2.1 and 192.0.2.3 are up again",
+        "shop.example.com: 1 server is down; visitors are still served",
+        "shop.example.com is down; 2 servers are down",
+        "shop.example.com: 1 server is down; visitors are served",
+        "Resolved: shop.example.com was down; 2 servers were down",
     ]
     assert [body["text"] for body in list_received(cluster.inboxes["pager"])] == [
         "app.example.org and shop.example.com are down; 192.0.2.1 and 192.0.2.3 are down",
@@ -339,3 +343,58 @@ def test_bug_raises_a_critical_alarm_and_brings_back_events(
     assert ("service.down", "critical") in list_events(cluster.inboxes["pager"])
     check_ends(cluster.inboxes["pager"])
     assert cluster.state.receivers["pager"].periods[-1].choice.has_incidents
+
+
+def test_filter_that_the_leader_cannot_read_gets_events_of_its_new_names(tmp_path: Path) -> None:
+    async def play(cluster: IncidentCluster) -> None:
+        cluster.remove_secrets(cluster.leader)
+        subscribe(cluster, "customer", replace(INCIDENTS, services=(CUSTOMER, WWW)))
+        define_flat_service(cluster)
+        for is_up in (False, True):
+            switch(cluster, WWW_1, up=is_up)
+            await asyncio.sleep(60)
+
+    inbox = run(tmp_path, [CUSTOMER_HOOK], play).inboxes["customer"]
+
+    assert ("service.down", "critical") in list_events(inbox)
+    check_ends(inbox)
+
+
+def test_outage_that_gets_worse_after_a_minute_pages_again(tmp_path: Path) -> None:
+    async def play(cluster: IncidentCluster) -> None:
+        cluster.commit(pool(WWW, WWW_1, WWW_2, fail_open=FailOpen(2, "endpoints")))
+        switch(cluster, WWW_1, WWW_2, up=True)
+        switch(cluster, WWW_1, up=False)
+        await asyncio.sleep(100)
+        switch(cluster, WWW_2, up=False)
+        await asyncio.sleep(0.2)
+
+    bodies = list_received(run(tmp_path, [PAGER], play).inboxes["pager"])
+
+    assert [body["data"].get("escalated_from") for body in bodies] == [None, "partial"]
+    assert bodies[1]["text"].startswith(f"{WWW} is down")
+
+
+def test_report_that_the_log_refuses_brings_back_events(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(cluster: IncidentCluster) -> None:
+        commit = cluster.commit
+
+        def refuse_changes(command: Command, request_id: RequestId | None = None) -> Result:
+            if isinstance(command, ReportIncident) and command.changes:
+                return Refused(cluster.state.index, "failed", "it takes too long")
+            return commit(command, request_id)
+
+        define_regions(cluster)
+        with monkeypatch.context() as patch:
+            patch.setattr(cluster, "commit", refuse_changes)
+            switch(cluster, EU_1, up=False)
+            await asyncio.sleep(7)
+            switch(cluster, WWW_1, up=False)
+            await asyncio.sleep(10)
+        await asyncio.sleep(10)
+
+    assert ("service.down", "critical") in list_events(
+        run(tmp_path, [PAGER], play, has_bug=True).inboxes["pager"]
+    )

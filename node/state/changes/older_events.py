@@ -4,8 +4,8 @@ The newest events have no gaps, as streams and notifications need all of them. A
 cover less than a minute, and a receiver that is down for longer would never learn of an ``endpoint.down``. So
 events that are not about single records move on to ``State.older_events``, where each zone has its share.
 
-Five deploys of a service with 400 ALIAS records fill those shares. So outages and verdicts have further room, in which
-they compete only with their like.
+Five deploys of a service with 400 ALIAS records fill those shares. So outages, verdicts and pages have further room, in
+which they compete only with their like.
 """
 
 from collections import Counter
@@ -20,6 +20,7 @@ from node.util import format_rules
 OLDER_EVENTS_MAX = 10_000
 _OUTAGES_PERCENT = 30
 _VERDICTS_PERCENT = 10
+_PAGES_PERCENT = 4
 _MILESTONES = ("cluster.seeded", "cluster.format_raised", "restore.completed")
 """The events that tell since when outages are kept."""
 
@@ -37,6 +38,8 @@ def with_older_event(older: "Map[int, Event]", newest: int, event: Event, format
         verdicts = [number for number in numbers if older[number].kind == "verdict.changed"]
         kept += _take_in_turn(older, outages, _room(_OUTAGES_PERCENT))
         kept += _take_in_turn(older, verdicts, _room(_VERDICTS_PERCENT))
+        pages = [number for number in numbers if _begins_or_ends_page(older[number])]
+        kept += _take_in_turn(older, pages, _room(_PAGES_PERCENT))
     return Map({number: older[number] for number in kept})
 
 
@@ -60,6 +63,13 @@ def _take_in_turn(older: "Map[int, Event]", numbers: Iterable[int], count: int) 
 def is_about_outage(event: Event) -> bool:
     """Return whether an event begins or ends the outage of a service, or changes the answer during one."""
     return event.kind in ("service.down", "service.up") or "visitors" in event.data
+
+
+def _begins_or_ends_page(event: Event) -> bool:
+    """Return whether a pager needs this event of an incident. Those belong to no zone, and so have hardly a share."""
+    if event.kind == "incident.active":
+        return "critical" in (event.data.get("severity"), event.data.get("before"))
+    return event.kind == "incident.resolved"
 
 
 def _is_of_outage_history(event: Event) -> bool:

@@ -77,7 +77,7 @@ def _describe_outages(values: Mapping[str, str], *, is_past: bool = False) -> st
 
 
 def _describe_servers(values: Mapping[str, str], *, is_past: bool = False) -> str:
-    if "servers" not in values:
+    if "servers_count" not in values:
         return ""
     count = _count(values, "servers")
     labels = _label_servers(values)
@@ -123,6 +123,8 @@ def _write_names(values: Mapping[str, str], key: str) -> str:
 
 def _write_all(items: list[str], count: int) -> str:
     """Return ``a, b and c``; an empty text if these are not all of the items, or the list is long."""
+    if len(items) < count:
+        return ""
     if count <= 1:
         return _shorten("".join(items))
     text = f"{', '.join(items[:-1])} and {items[-1]}"

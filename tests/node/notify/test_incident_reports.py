@@ -1,5 +1,7 @@
 """The changes of incidents that the leader finds, what the log stores of them, and what a receiver gets."""
 
+import re
+
 import pytest
 from immutables import Map
 from msgspec.structs import replace
@@ -13,15 +15,16 @@ from node.notify.links import make_link
 from node.notify.past_outages import find_past_outages, list_outage_events
 from node.notify.settings import Chat, Receiver, Subscription, Webhook
 from node.state.apply.incidents import find_incident_progress
-from node.state.changes.older_events import iter_kept_events
+from node.state.changes.older_events import iter_kept_events, with_older_event
 from node.state.incident_faults import find_suspects
-from node.state.model.command import ENTRY_BYTES_MAX, Entry, encode
+from node.state.model.command import ENTRY_BYTES_MAX, DeleteService, Entry, encode
 from node.state.model.command_types import EndpointKey, ReportNotification, SetMaintenance, SetOverrides
 from node.state.model.incident_types import AlertChoice, AlertSwitch, IncidentProgress, ReportIncident
 from node.state.notification import Notification, is_incident
 from node.state.state import Event, State, ZoneView
 from node.state.zone_view import update_view
 from node.zone.name import format_name, from_text
+from raft.formats import FORMAT
 from tests.support.state.hoster import APP, Hoster, sited
 from tests.support.state.hosts import COM, ORG
 from tests.support.state.regions import EU, EU_1, US, US_1, US_2, TwoRegions
@@ -227,3 +230,70 @@ def test_a_pattern_for_incidents_needs_the_key() -> None:
 
     assert [key for key, _ in table.problems()] == ["events"]
     assert not list(replace(table, alerts="incidents").problems())
+
+
+def subscribe(hoster: Hoster, *services: str) -> None:
+    hoster.do(ReportNotification("ops", "ns1", "started"))
+    switches = (AlertSwitch("ops", AlertChoice(has_incidents=True, services=services)),)
+    hoster.do(ReportIncident(0, switches=switches, events_seen=hoster.state.events_next))
+
+
+def test_a_filter_learns_only_the_number_of_the_servers_in_other_zones() -> None:
+    hoster = Hoster()
+    subscribe(hoster, "c0.example.com")
+    events = switch_in_turn(hoster, "eu", up=False) + switch_in_turn(hoster, "us", up=False)
+    events += switch_in_turn(hoster, "us", up=True) + switch_in_turn(hoster, "eu", up=True)
+    own = [event for event in events if "filter" in event.data]
+
+    assert not re.findall(r"192\.0|example\.org|timeout|\b(?:eu|us|c1)\b", str([event.data for event in own]))
+    assert Notification("prod", own[0]).title == "c0.example.com: 1 server is down; visitors are still served"
+    assert Notification("prod", own[3]).title == "c0.example.com is down; 4 servers are down"
+
+
+@pytest.mark.parametrize("services", [(APP,), ("c0.example.com", "eu.example.org")])
+def test_a_filter_learns_the_servers_in_its_zones(services: tuple[str, ...]) -> None:
+    hoster = Hoster()
+    subscribe(hoster, *services)
+    own = [event for event in switch_in_turn(hoster, "eu", up=False) if "filter" in event.data]
+
+    assert own[0].data["servers"] == "192.0.2.1"
+
+
+def test_a_later_description_still_says_that_the_outage_is_over() -> None:
+    hoster = Hoster()
+    switch_in_turn(hoster, "eu", up=False)
+    switch_in_turn(hoster, "us", up=False)
+    (due,) = without_outdated(HOOK, list(enumerate(switch_in_turn(hoster, "us", up=True))))
+
+    assert due.event.data["before"] == "critical"
+    assert due.event.data["servers_count"] == "2"
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_the_end_of_fail_open_is_told_only_if_checks_decide_again(is_deleted: bool) -> None:
+    hoster = Hoster()
+    servers = [(WWW, f"192.0.4.{number}") for number in (1, 2, 3)]
+    hoster.do(sited(WWW, {address: "" for _, address in servers}, fail_open=FailOpen(2, "endpoints")))
+    hoster.switch(*servers, up=True)
+    hoster.switch(*servers[1:], up=False)
+    report(hoster)
+    if is_deleted:
+        hoster.do(DeleteService(from_text(WWW)), allow_empty=True)
+    else:
+        hoster.switch(servers[1], up=True)
+    (event,) = report(hoster)
+
+    assert ("health checks decide again" in str(Notification("prod", event).lines_below(""))) != is_deleted
+
+
+def test_a_page_that_waits_outlasts_the_events_of_many_zones(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.state.changes.older_events.OLDER_EVENTS_MAX", 100)
+    page = Event(1, 0, 0, "incident.active", "id", {"severity": "critical"})
+    older = Map({0: page})
+    for number in range(1, 300):
+        zone = f"c{number}.example."
+        older = with_older_event(
+            older, number, replace(page, kind="service.records_changed", zone=zone), FORMAT
+        )
+
+    assert older.get(0) == page

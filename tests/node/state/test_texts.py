@@ -125,6 +125,7 @@ def test_only_events_about_zones_and_services_belong_to_a_zone(steps: list[Step]
     """A value named ``zone`` shows an event to the clients of that zone."""
     kinds = {event.kind for _, applied in steps for event in applied.changed.events if event.zone}
     nouns = {"zone", "import", "lease", "dnssec", "service", "endpoint", "maintenance", "verdict", "vote"}
+    nouns |= {"drain", "schedule"}  # a plan has one event for each of its services
     assert {kind for kind in kinds if kind.partition(".")[0] not in nouns} == {"class.records_changed"}
 
 

@@ -24,6 +24,9 @@ class ChangedEndpoint(Struct):
     ttl: int | None
     override: OverrideRow | None
     name: Annotated[str, doc("the name of the endpoint; empty if it has none")]
+    is_unvisited: Annotated[
+        bool, doc("whether it is `published` only in a pool that no public name uses at the moment")
+    ] = False
 
     @property
     def label(self) -> str:

@@ -21,6 +21,7 @@ class StatusProblem(Struct):
     state: Annotated[
         Condition | UnsetType, doc("the `health.state` of the service, if that is the problem")
     ] = UNSET
+    is_pool: Annotated[bool | UnsetType, doc("true if it concerns a pool that nobody visits")] = UNSET
 
 
 class FailureGroup(Struct):

@@ -24,17 +24,19 @@ class Period(NamedTuple):
         return {key: moment.isoformat() for key, moment in self._asdict().items() if moment}
 
 
-def read_period(since: str | None, until: str | None, command: str) -> Period:
-    """Read the two options of a command such as ``qdns event list``. Raises ``Failure``."""
-    period = Period(_read_time(since, command), _read_time(until, command))
+def read_period(
+    since: str | None, until: str | None, command: str, examples: tuple[str, str] = ("10m", "2h")
+) -> Period:
+    """Read the two options of a command such as ``qdns event list``. Raises ``Failure`` with the ``examples``."""
+    period = Period(_read_time(since, command, examples), _read_time(until, command, examples))
     if period.since and period.until and period.since > period.until:
         raise usage(f"--since {since} is later than --until {until}", f"{command} --since 7d --until 1d")
     return period
 
 
-def _read_time(text: str | None, command: str) -> datetime | None:
+def _read_time(text: str | None, command: str, examples: tuple[str, str]) -> datetime | None:
     try:
         return times.since(text) if text else None
     except ValueError:
-        message = f"{text!r} is not a time; write it like 10m, 2h or 2026-11-22T14:00:00Z"
-        raise usage(message, f"{command} --since 10m") from None
+        message = f"{text!r} is not a time; write it like {', '.join(examples)} or 2026-11-22T14:00:00Z"
+        raise usage(message, f"{command} --since {examples[0]}") from None

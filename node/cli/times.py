@@ -1,10 +1,13 @@
 """Parse and format times."""
 
+import re
 from datetime import UTC, datetime, timedelta
 from math import ceil
 from time import time
 
 from node.util.times import parse_datetime, to_datetime
+
+_START_OF_DATE = re.compile(r"\d{4}-")
 
 
 def now_s() -> float:
@@ -44,7 +47,7 @@ def until(text: str) -> str:
     return f"in {format_duration(seconds, units=1)}" if seconds > 0 else "now"
 
 
-def clock(text: str | None) -> str:
+def clock(text: str | None, *, zone_format: str = "") -> str:
     """Format a time as local time, ``14:01:02``, with the date if it is not today."""
     if not text:
         return "-"
@@ -53,7 +56,13 @@ def clock(text: str | None) -> str:
     except ValueError, OverflowError:  # east of Greenwich, the end of the year 9999 is in the next one
         return text
     today = datetime.fromtimestamp(now_s()).astimezone().date()
-    return f"{local:%H:%M:%S}" if local.date() == today else f"{local:%Y-%m-%d %H:%M:%S}"
+    date_format = "" if local.date() == today else "%Y-%m-%d "
+    return local.strftime(f"{date_format}%H:%M:%S{zone_format}")
+
+
+def clock_with_zone(text: str | None) -> str:
+    """Like ``clock``, but ``14:01:02 CET``, for a time that somebody may have typed in another zone."""
+    return clock(text, zone_format=" %Z")
 
 
 def utc_minute(text: str) -> str:
@@ -89,6 +98,9 @@ def begin(text: str) -> str:
     try:
         begin_s = parse_datetime(text).timestamp()
     except ValueError:
+        if _START_OF_DATE.match(text):
+            typed = f"{parse_datetime(text, UTC):%Y-%m-%dT%H:%M:%S}".removesuffix(":00")
+            raise ValueError(f"{text!r} needs a time zone; add one: {typed}Z or {typed}+01:00") from None
         begin_s = now_s() + duration_s(text)
     return f"{to_datetime(int(1000 * begin_s)):%Y-%m-%dT%H:%M:%SZ}"
 

@@ -37,7 +37,16 @@ _DS_BADGES: dict[DsState, Badge] = {
 _SERVICE_TONES = {"critical": "bad", "warning": "warn", "note": "info", "ok": "ok"}
 _SEVERITY_RANKS = {severity: rank for rank, severity in enumerate(_SERVICE_TONES)}
 _HEADLINES: dict[Condition, str] = {"down": "Down", "ipv4_down": "Down for IPv4", "failing": "Failing"}
-_ENDPOINT_WORDS = ("up", "down", "undecided", "on hold", "not in DNS", *OVERRIDE_TEXTS.values(), "unresolved")
+_ENDPOINT_WORDS = (
+    "up",
+    "down",
+    "undecided",
+    "on hold",
+    "not in DNS",
+    "not in use",
+    *OVERRIDE_TEXTS.values(),
+    "unresolved",
+)
 """In the order in which a badge counts them."""
 _SIMPLER_WORDS = {
     "standby": "up",

@@ -44,7 +44,8 @@ def summarize_endpoint(stored: ServiceState, service: ServiceSummary, endpoint: 
     """Return a summary such as "Down", "HTTP 503", since when, and "kept in DNS". ``service`` is that of ``stored``."""
     host = stored.hosts.get(endpoint.host or endpoint.address)
     summary = _summarize_state(service, endpoint, is_pool=host is not None and host.publisher is not None)
-    if endpoint.published or endpoint.verdict == "down" or endpoint.override_kind in WITHDRAWN:
+    is_explained = endpoint.reason == "not in use" or endpoint.override_kind in WITHDRAWN
+    if endpoint.published or endpoint.verdict == "down" or is_explained:
         return summary
     # Nothing else on the row says why it gets no visitors.
     note = summary.note or f"not in DNS: {endpoint.why_not_published}"
@@ -53,7 +54,7 @@ def summarize_endpoint(stored: ServiceState, service: ServiceSummary, endpoint: 
 
 def _summarize_state(service: ServiceSummary, endpoint: EndpointRow, *, is_pool: bool) -> EndpointSummary:
     state = shown_state(endpoint.verdict, endpoint.reason, endpoint.override_kind)
-    _, badge, tone, _ = words_of(state)
+    _, badge, tone, why = words_of(state)
     failures = [vote for vote in endpoint.votes if not vote.up]
     cause = Counter(vote.evidence for vote in failures).most_common(1)[0][0] if failures else ""
 
@@ -66,6 +67,8 @@ def _summarize_state(service: ServiceSummary, endpoint: EndpointRow, *, is_pool:
 
     if state == "unresolved":
         return EndpointSummary(badge, tone, cause="the host name has no address", since_at=None, note="")
+    if state == "not in use":
+        return EndpointSummary(badge, tone, cause=why, since_at=None, note="")
     dead = service.dead_in_pools if is_pool and service.health.dead else ()
     if endpoint.address in dead:
         return EndpointSummary(STATES["down"].badge, STATES["down"].tone, "in its pool", None, "kept in DNS")
@@ -118,11 +121,11 @@ def _describe_policy(service: Service) -> str:
     return "All healthy endpoints"
 
 
-def describe_probes(service: Service, *, with_secrets: bool) -> tuple[str, str]:
+def describe_probes(service: Service, *, with_secrets: bool, has_checked_tree: bool) -> tuple[str, str]:
     """Return what the check does, such as ``GET https://…/health``, and how often and for which name."""
     check = service.check
     if check.kind == "none":
-        return "None", "This service sends no probes"
+        return "Checked in its pools" if has_checked_tree else "None", "This service sends no probes"
     if check.kind == "push":
         return "Heartbeats", f"Down after {format_seconds(check.lease_s)} without one"
     text = write_check(check) if with_secrets else describe_check(check)

@@ -17,7 +17,7 @@ from node.dns.visitor_shares import find_visitor_shares
 from node.health.endpoint_texts import shown_state, words_of
 from node.health.terms import is_ipv6
 from node.state.explanation_types import Impact
-from node.state.name_health import assess_name
+from node.state.name_health import assess_name, is_resting_pool
 from node.state.state import AliasState, Publisher, ServiceState, State
 from node.state.tree import find_names_above, find_pool, find_pools, iter_services
 from node.zone.name import Name, format_name, sort_key
@@ -93,7 +93,9 @@ def build_tree(state: State, stored: ServiceState) -> ServiceTree | None:
 def _rate_name(state: State, publisher: Publisher) -> list[Badge]:
     health = assess_name(state, publisher)
     badge = _IMPACT_BADGES[health.impact]
-    if health.impact == "down" and not health.has_outage:
+    if is_resting_pool(state, publisher, health):
+        badge = "No servers in use", "info"
+    elif health.is_emptied:
         badge = "No address", "warn"
     return [badge, ("Maintenance", "info")] if health.is_in_maintenance else [badge]
 
@@ -252,7 +254,7 @@ class _Branches:
 def _rate_use_of_pool(endpoint: EndpointRow) -> list[Badge]:
     """Return how the outer service treats a pool, such as "Standby". The pool's own badge says whether it works."""
     state = shown_state(endpoint.verdict, endpoint.reason, endpoint.override_kind)
-    if state in ("up", "down", "undecided"):
+    if state in ("up", "down", "undecided", "not in use"):
         return []
     words = words_of(state)
     return [(words.badge, words.tone)]

@@ -36,6 +36,7 @@ STATES: Mapping[Reason, StateWords] = {
     "flapping": StateWords("◌", "Flapping", "warn", "its verdict changed too often"),
     "waiting": StateWords("◌", "On hold", "warn", "it is up again, but on hold"),
     "short": StateWords("◌", "Too few up", "warn", "the pool has fewer working servers than its min_up"),
+    "not in use": StateWords("◌", "Not in use", "info", "the pool has no servers in use"),
     "drained": StateWords("◌", "Drained", "info", "it is drained"),
     "forced up": StateWords("⚑", "Forced up", "warn", "it is forced up"),
     "forced down": StateWords("⚑", "Forced down", "warn", "it is forced down"),
@@ -66,7 +67,7 @@ def shown_state(verdict: str, reason: str, override: OverrideKind | None) -> str
     """
     if override is not None:
         return OVERRIDE_TEXTS.get(override, override)
-    if reason in ("flapping", "waiting", "short", "unresolved"):
+    if reason in ("flapping", "waiting", "short", "unresolved", "not in use"):
         return reason
     return reason if (reason, verdict) in (("standby", "up"), ("new", "undecided")) else verdict
 

@@ -6,6 +6,7 @@ The groups are those of incidents, but they are found from the State alone. So t
 import weakref
 from collections.abc import Iterator, Mapping, Sequence
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from node.api_types.problems import FailureGroup, StatusProblem
@@ -88,7 +89,11 @@ def _iter_groups(
         summary = replace(replaced[0], text=describe_incident(describe_faults(state, group)) + remark)
         subjects = list(dict.fromkeys(problem.subject for problem in replaced))
         if len(subjects) > 1:
-            summary = replace(summary, subject="", next=["qdns", "service", "list"])
+            public = {
+                problem.subject for problem in replaced if problem.subject in fqdns and not problem.is_pool
+            }
+            command = ["show", *public] if len(public) == 1 else ["list"]
+            summary = replace(summary, subject="", next=["qdns", "service", *command], is_pool=UNSET)
         yield FailureGroup(summary, sorted({problem.code for problem in replaced}), subjects)
 
 

@@ -1,5 +1,6 @@
 """Plans of the schedule that are blocked, and notes on the others."""
 
+import re
 from collections.abc import Iterator
 
 from msgspec.structs import replace
@@ -15,6 +16,8 @@ from node.util.cancellation import until_cancelled
 NOTES_MAX = 10
 """Only the next plans get a note, or a year of weekly maintenances would fill the status."""
 _LIST_COMMAND = "qdns schedule list"
+_DETAILS = re.compile(r"(: | \(1 of ).*")
+"""What follows the main clause of a refusal. The list of plans has all of it."""
 
 
 def find_schedule_problems(state: State) -> Iterator[StatusProblem]:
@@ -26,7 +29,8 @@ def find_schedule_problems(state: State) -> Iterator[StatusProblem]:
 
 def _blocked_problem(plan: ScheduledPlan) -> StatusProblem:
     row = scheduled_row(plan)
-    text = f"the planned {row.action} of {format_some(row.targets)} ({row.id}) cannot begin: {row.blocked}"
+    reason = _DETAILS.sub("", row.blocked)
+    text = f"the planned {row.action} of {format_some(row.targets)} ({row.id}) cannot begin: {reason}"
     problem = problem_row("schedule_blocked", "warning", text, _LIST_COMMAND, since_at=row.from_at)
     # Receivers that filter by services go by the subject. The text must not tell them of other people's names.
     return replace(problem, subject=row.services[0] if len(row.services) == 1 else row.id)

@@ -18,7 +18,7 @@ from node.state.tree import is_public
 from node.util.object_cache import cache_on_argument
 from node.zone.name import format_name
 
-_WITHOUT_FAILURE: tuple[Condition, ...] = ("overridden", "checking", "up")
+_STILL_SERVED: tuple[Condition, ...] = ("degraded", "overridden", "checking", "up")
 _EMPTY_STATE = State()
 
 
@@ -64,9 +64,10 @@ def _with_pools(stored: ServiceState, report: ServiceHealth, health: NameHealth)
     if report.state == "failing" and stored.is_in_maintenance and health.impact != "down":
         # The rows of a pool that counts as down are down with it, even if their servers work.
         return _restate(report, "maintenance", f"{fqdn} is in maintenance")
-    if health.has_weak_pool and health.impact == "degraded" and report.state in _WITHOUT_FAILURE:
-        servers = describe_causes(health) or "one of its pools is degraded"
-        return _restate(report, "degraded", f"{fqdn} is degraded, but its visitors are served: {servers}")
+    if health.has_weak_pool and health.impact == "degraded" and report.state in _STILL_SERVED:
+        own_faults = report.summary.partition(": ")[2] if report.state == "degraded" else ""
+        faults = own_faults or describe_causes(health) or "one of its pools is degraded"
+        return _restate(report, "degraded", f"{fqdn} is degraded, but its visitors are served: {faults}")
     return report
 
 

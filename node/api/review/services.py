@@ -35,9 +35,10 @@ from node.state.state import (
     State,
 )
 from node.state.texts.events import event_text
+from node.state.tree import is_public, reaches_visitors
 from node.util.cancellation import until_cancelled
 from node.util.shell import quote_word
-from node.zone.name import Name, format_name, to_text
+from node.zone.name import Name, format_name, from_text, to_text
 
 
 def iter_service_warnings(outcome: Outcome) -> Iterator[str]:
@@ -68,7 +69,8 @@ def iter_service_warnings(outcome: Outcome) -> Iterator[str]:
         if service not in services:
             continue
         if event.kind == "service.records_changed":
-            if "undecided" in event.data.get("published_reasons", "").split(","):
+            is_unchecked = "undecided" in event.data.get("published_reasons", "").split(",")
+            if is_unchecked and not _is_unvisited(outcome, from_text(service)):
                 unchecked.append(service.removesuffix("."))
         elif event.kind == "service.deleted" and "down" in event.data:
             yield f"{service.removesuffix('.')}: {event_text(event)}; remove dead ones with qdns record delete"
@@ -80,6 +82,11 @@ def iter_service_warnings(outcome: Outcome) -> Iterator[str]:
         yield f"{format_some(list(dict.fromkeys(unchecked)))}: {PUBLISHED_UNCHECKED}"
     if drained:
         yield f"{format_some(drained)}: drained, because the site is drained"
+
+
+def _is_unvisited(outcome: Outcome, fqdn: Name) -> bool:
+    stored = outcome.after.services.get(fqdn)
+    return stored is not None and stored.service.pool and not reaches_visitors(outcome.visible, stored)
 
 
 def iter_load_warnings(outcome: Outcome) -> Iterator[str]:
@@ -146,7 +153,7 @@ def iter_drill_warnings(outcome: Outcome) -> Iterator[str]:
     names_by_setting: dict[str | int, list[str]] = {}
     for fqdn, keys in until_cancelled(drained.items()):
         stored = outcome.after.services.get(fqdn)
-        if stored is not None and _would_fail_open(stored, keys):
+        if stored is not None and _would_fail_open(outcome, stored, keys):
             names_by_setting.setdefault(write_fail_open(stored.service.fail_open), []).append(format_name(fqdn))
     for setting, names in names_by_setting.items():
         yield (
@@ -155,8 +162,8 @@ def iter_drill_warnings(outcome: Outcome) -> Iterator[str]:
         )
 
 
-def _would_fail_open(stored: ServiceState, keys: set[str]) -> bool:
-    """Return whether fail-open would publish any of these endpoints if they were down and had no override."""
+def _would_fail_open(outcome: Outcome, stored: ServiceState, keys: set[str]) -> bool:
+    """Return whether fail-open would give visitors any of these endpoints if they were down and had no override."""
     if stored.service.check.kind == "none":
         return False
     failed = keys | {key for key, row in stored.endpoints if row.host in keys}
@@ -166,6 +173,8 @@ def _would_fail_open(stored: ServiceState, keys: set[str]) -> bool:
     )
     overrides = tuple((key, override) for key, override in stored.overrides if key not in keys)
     selection = current_selection(replace(stored, endpoints=rows, overrides=overrides))
+    if selection.is_all_down and stored.service.pool and not is_public(outcome.visible, stored):
+        return False  # the names above leave a pool that is down
     return selection.fail_open and not failed.isdisjoint(selection.published)
 
 

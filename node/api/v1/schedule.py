@@ -137,7 +137,8 @@ def _try_today(context: ApiContext, request: Request, plan: ScheduledPlan) -> li
         steps = find_steps(context.state(), plan)
         answers = try_commands(steps, trial_request, context, None).answers if steps else []
     except (PlanBlocked, Problem) as refusal:
-        request.warnings.append(f"if the drain were due now, it would be blocked: {refusal}")
+        hint = f"; {refusal.hint}" if isinstance(refusal, Problem) and refusal.hint else ""
+        request.warnings.append(f"if the drain were due now, it would be blocked: {refusal}{hint}")
         return []
     request.warnings += (f"if the drain began now: {warning}" for warning in trial_request.warnings)
     return answers

@@ -8,7 +8,7 @@ from node.cli.main import Group
 from node.cli.options import client_options, make_completer
 from node.cli.output import Column, report, wrapped_column
 from node.cli.session import Session
-from node.cli.times import clock
+from node.cli.times import clock_with_zone
 from node.cli.writes import write_options
 from node.util.text import and_more
 
@@ -23,8 +23,8 @@ def _describe_targets(row: ScheduledRow) -> str:
 _COLUMNS: tuple[Column[ScheduledRow], ...] = (
     Column("ID", lambda row: row.id),
     Column("ACTION", lambda row: row.action),
-    Column("START", lambda row: clock(row.from_at), raw=lambda row: row.from_at),
-    Column("END", lambda row: clock(row.until_at), raw=lambda row: row.until_at),
+    Column("START", lambda row: clock_with_zone(row.from_at), raw=lambda row: row.from_at),
+    Column("END", lambda row: clock_with_zone(row.until_at), raw=lambda row: row.until_at),
     Column("TARGETS", _describe_targets, raw=lambda row: " ".join(row.targets), label_below=""),
     wrapped_column("AUTHOR", lambda row: row.author, "by "),
     wrapped_column("REASON", lambda row: row.reason, "reason: "),

@@ -1,6 +1,8 @@
 """The command ``qdns service uptime``."""
 
+import re
 from collections.abc import Callable
+from datetime import timedelta
 
 import click
 
@@ -14,6 +16,7 @@ from node.util.text import format_duration
 from node.util.times import is_date
 
 _PAGE_ITEMS = 1000
+_WHOLE_DAYS = re.compile(r"[1-9]\d*[dw]", re.IGNORECASE)
 
 
 def _duration_column(title: str, seconds: Callable[[UptimeRow], int]) -> Column[UptimeRow]:
@@ -43,7 +46,9 @@ def _list_columns(page: UptimePage) -> tuple[Column[UptimeRow], ...]:
     "qdns service uptime --zone example.org --since 2026-11-01 --until 2026-11-30 -o csv > uptime.csv",
 )
 @click.argument("name", required=False, shell_complete=complete_services)
-@click.option("--since", metavar="TIME", help="First day: 2026-11-01, 7d or a time (30 days).")
+@click.option(
+    "--since", metavar="TIME", help="First day: 2026-11-01, a time, or 7d for 7 days with today (30d)."
+)
 @click.option("--until", metavar="TIME", help="Last day, or the end of the period (today).")
 @click.option("--zone", metavar="ZONE", shell_complete=complete_zones, help="Only names of this zone.")
 @client_options
@@ -56,8 +61,13 @@ def uptime(session: Session, name: str | None, since: str | None, until: str | N
     times = {"since": since, "until": until}
     dates = {key: text for key, text in times.items() if text and is_date(text)}
     period = read_period(
-        None if "since" in dates else since, None if "until" in dates else until, "qdns service uptime"
+        None if "since" in dates else since,
+        None if "until" in dates else until,
+        "qdns service uptime",
+        ("2026-11-01", "30d"),
     )
+    if period.since and _WHOLE_DAYS.fullmatch(since or ""):  # today is one of them, as in the default
+        period = period._replace(since=period.since + timedelta(days=1))
     params = period.params | dates | {"name": name, "zone": zone}
 
     page = session.client.read(UptimePage, "/v1/uptime", limit=_PAGE_ITEMS, **params)

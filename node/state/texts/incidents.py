@@ -101,9 +101,10 @@ def _describe_served(values: Mapping[str, str]) -> str:
     sites = _write_all(values.get("sites_in_use", "").split(","), _count(values, "sites_in_use"))
     if not sites:
         return f"{names} {_to_be(values, 'served')} {_say_served(values)}"
+    place = f"site {sites}" if _count(values, "sites_in_use") == 1 else f"sites {sites}"
     if _count(values, "served") == 1:
-        return f"{names} now uses {sites}, and is served"
-    return f"{names} now use {sites}" + (", and are served" if "down" in values else "; all are served")
+        return f"{names} now uses {place}, and is served"
+    return f"{names} now use {place}" + (", and are served" if "down" in values else "; visitors are served")
 
 
 def _say_served(values: Mapping[str, str]) -> str:

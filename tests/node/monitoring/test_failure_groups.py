@@ -50,7 +50,7 @@ def test_the_loss_of_a_region_is_one_warning_with_its_effect() -> None:
     (line,) = lines_of(regions.state)
     assert line.severity == "warning"
     assert line.text.startswith(f"site eu: {EU_1} and {EU_2} are down")
-    assert line.text.endswith(f"{APP} and {CUSTOMER} now use us; all are served")
+    assert line.text.endswith(f"{APP} and {CUSTOMER} now use site us; visitors are served")
 
 
 def test_the_loss_of_both_regions_is_one_critical_line() -> None:
@@ -182,7 +182,7 @@ def test_the_events_of_a_name_do_not_call_a_failed_server_of_its_pool_removed() 
     regions.fail(EU_1)
 
     event = next(event for event in newest_events(regions.state) if event.subject == f"{APP}.")
-    assert event_text(event).startswith(f"{EU_1} withdrawn (no pool, host name or endpoint has it now)")
+    assert event_text(event).startswith(f"{EU_1} withdrawn (dropped by its pool or host name, or deleted here)")
 
 
 def test_a_line_follows_a_change_that_leaves_the_problems_as_they_are() -> None:

@@ -253,6 +253,18 @@ def test_a_restart_keeps_the_days_also_from_a_release_without_aliases(tmp_path, 
     assert after.history.read_days(from_text(CUSTOMER), today) == ((100 if has_file_of_aliases else 0, 0, 0),)
 
 
+def test_a_drained_pool_is_in_maintenance_while_nobody_visits_it():
+    regions = TwoRegions(pool=True)
+    regions.override("drain", EU, EU_1, EU_2)
+    observer = Observer()
+    observer.watch(100, regions.state)
+
+    regions.do(alias("direct.example.com", EU))
+    observer.watch(30, regions.state)
+
+    assert observer.history.read_days(from_text(EU), range(20_000, 20_001)) == ((0, 30, 100),)
+
+
 def test_only_the_names_above_a_change_are_judged_again(monkeypatch):
     regions = TwoRegions()
     regions.do(unchecked("other.example.org", US))

@@ -43,7 +43,7 @@ def test_the_loss_of_a_site_is_one_warning() -> None:
     hoster.switch(*hoster.servers["eu"], up=False)
 
     assert describe(hoster.state) == [
-        "site eu: 12 servers are down (timeout); app.example.org and 13 names now use us; all are served"
+        "site eu: 12 servers are down (timeout); app.example.org and 13 names now use site us; visitors are served"
     ]
 
 
@@ -83,7 +83,7 @@ def test_unrelated_failures_stay_apart() -> None:
     hoster.switch((WWW, "192.0.4.1"), *hoster.servers["eu"], up=False)
 
     assert describe(hoster.state) == [
-        "site eu: 192.0.2.1 and 192.0.2.2 are down (timeout); app.example.org now uses us, and is served",
+        "site eu: 192.0.2.1 and 192.0.2.2 are down (timeout); app.example.org now uses site us, and is served",
         "www.example.org is down; 192.0.4.1 is down (timeout)",
     ]
 
@@ -199,7 +199,7 @@ def test_a_filter_has_its_own_names_and_its_own_public_pools() -> None:
         )
 
     servers = "site eu: 192.0.2.1 and 192.0.2.2 are down (timeout)"
-    assert describe_for("c1.example.com") == [f"{servers}; c1.example.com now uses us, and is served"]
+    assert describe_for("c1.example.com") == [f"{servers}; c1.example.com now uses site us, and is served"]
     assert describe_for("eu.example.org") == [f"eu.example.org is down; {servers}"]
     assert describe_for("us.example.org") == []
 

@@ -22,6 +22,11 @@ def find_choice(progress: ReceiverProgress, index: int) -> AlertChoice | None:
     return next((period.choice for period in reversed(progress.periods) if period.index <= index), None)
 
 
+def find_next_choice(progress: ReceiverProgress, index: int) -> AlertChoice | None:
+    """Return the first choice after the log entry at this index. The receiver may already have had its settings."""
+    return next((period.choice for period in progress.periods if period.index > index), None)
+
+
 def list_present_choices(state: State) -> dict[str, AlertChoice]:
     """Return the choice of each receiver that has one."""
     return {name: progress.periods[-1].choice for name, progress in state.receivers.items() if progress.periods}

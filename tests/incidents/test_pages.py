@@ -360,6 +360,23 @@ def test_filter_that_the_leader_cannot_read_gets_events_of_its_new_names(tmp_pat
     check_ends(inbox)
 
 
+def test_event_of_a_new_name_gets_its_end_after_the_filter_is_changed_back(tmp_path: Path) -> None:
+    async def play(cluster: IncidentCluster) -> None:
+        define_flat_service(cluster)
+        subscribe(cluster, "customer", Subscription(services=(WWW,)))
+        switch(cluster, WWW_1, up=False)  # before the leader has stored the new filter
+        await asyncio.sleep(10)
+        subscribe(cluster, "customer", CUSTOMER_HOOK.subscription)
+        await asyncio.sleep(10)
+        switch(cluster, WWW_1, up=True)
+        await asyncio.sleep(10)
+
+    inbox = run(tmp_path, [CUSTOMER_HOOK], play).inboxes["customer"]
+
+    assert ("service.down", "critical") in list_events(inbox)
+    check_ends(inbox)
+
+
 def test_outage_that_gets_worse_after_a_minute_pages_again(tmp_path: Path) -> None:
     async def play(cluster: IncidentCluster) -> None:
         cluster.commit(pool(WWW, WWW_1, WWW_2, fail_open=FailOpen(2, "endpoints")))

@@ -392,6 +392,28 @@ def test_outage_that_gets_worse_after_a_minute_pages_again(tmp_path: Path) -> No
     assert bodies[1]["text"].startswith(f"{WWW} is down")
 
 
+def test_names_that_get_worse_one_by_one_page_once_a_minute(tmp_path: Path) -> None:
+    names = [f"www{number}.example.org" for number in range(6)]
+
+    async def play(cluster: IncidentCluster) -> None:
+        def fail(name: str, server: str) -> None:
+            for node in cluster.majority:
+                vote = HealthVote(from_text(name), server, up=False)
+                cluster.commit(CastVotes(node, (vote,), cluster.state.vote_epochs.get(node, 0)))
+
+        for name in names:
+            cluster.commit(pool(name, WWW_1, WWW_2, fail_open=FailOpen(2, "endpoints")))
+            fail(name, WWW_1)
+        for name, wait_s in zip(names, (100, 1, 1, 1, 1, 100), strict=True):
+            await asyncio.sleep(wait_s)
+            fail(name, WWW_2)
+        await asyncio.sleep(10)
+
+    bodies = list_received(run(tmp_path, [PAGER], play).inboxes["pager"])
+
+    assert sum("escalated_from" in body["data"] for body in bodies) == 2
+
+
 def test_report_that_the_log_refuses_brings_back_events(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

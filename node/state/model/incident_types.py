@@ -23,6 +23,8 @@ class Incident(msgspec.Struct, frozen=True, omit_defaults=True):
     """Its latest description. Never changed in place."""
     worst_values: dict[str, str] = {}
     """Its description when the most was down, which its end repeats."""
+    escalated_ms: int = 0
+    """When it has last paged again, because an old outage got worse; 0 if never."""
 
 
 class IncidentProgress(msgspec.Struct, frozen=True, omit_defaults=True):

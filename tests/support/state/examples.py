@@ -147,7 +147,7 @@ _CLASSES = (
     ChangeClassRRset((ZONE, WWW, 1, "office"), (PutRRset(rrset("www", "A", "10.0.0.5")),), 0),
 )
 _OUTAGE = {"severity": "critical", "down": "www.example.org", "down_count": "1"}
-_INCIDENT = Incident(1_000, 7, ("*.example.org",), bytes(8), bytes(16), _OUTAGE, _OUTAGE)
+_INCIDENT = Incident(1_000, 7, ("*.example.org",), bytes(8), bytes(16), _OUTAGE, _OUTAGE, 70_000)
 _INCIDENT_REPORTS = (
     ReportIncident(0, switches=(AlertSwitch("ops", AlertChoice(True), replaces_all=True),), events_seen=2**31),
     ReportIncident(1, 5, (IncidentChange("7-1", _INCIDENT, _OUTAGE), IncidentChange("7-2", _INCIDENT))),

@@ -205,6 +205,12 @@ def _select_suspects(state: State, names: Collection[Name]) -> set[Name]:
     return {fqdn for fqdn in names if (publisher := find_publisher(state, fqdn)) and has_failure(publisher)}
 
 
+def _are_incidents_needed(state: State, choices: Mapping[str, AlertChoice]) -> bool:
+    """Only receivers read them. One that is about to switch counts, so that a present failure does not page twice."""
+    all_choices = (*choices.values(), *list_present_choices(state).values())
+    return bool(state.incidents) or any(choice.has_incidents for choice in all_choices)
+
+
 def _look(
     state: State,
     former_suspects: set[Name],
@@ -223,9 +229,10 @@ def _look(
     progress = find_incident_progress(state) or IncidentProgress(0, events_read or state.events_next)
     outage_events = list_outage_events(state, max(progress.events_read, events_read))
     past_outages = find_past_outages(state, outage_events)
-    changes = find_changes(
-        state, suspects, now_ms, past_outages=past_outages, new_outages=find_new_outages(outage_events)
-    )
+    changes = []
+    if _are_incidents_needed(state, choices):
+        new_outages = find_new_outages(outage_events)
+        changes = find_changes(state, suspects, now_ms, past_outages=past_outages, new_outages=new_outages)
     # A receiver must not leave a filter with the entry that has the news for it.
     switches = (
         () if changes else tuple(iter_switches(state, choices, is_calm=not suspects and not state.incidents))

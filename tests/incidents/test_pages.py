@@ -414,6 +414,28 @@ def test_names_that_get_worse_one_by_one_page_once_a_minute(tmp_path: Path) -> N
     assert sum("escalated_from" in body["data"] for body in bodies) == 2
 
 
+def test_failure_costs_no_entry_until_a_receiver_wants_incidents(tmp_path: Path) -> None:
+    async def play(cluster: IncidentCluster) -> None:
+        define_regions(cluster)
+        cluster.commit(pool(WWW, WWW_1, WWW_2))
+        progress = cluster.state.incident_progress
+        switch(cluster, WWW_1, up=False)
+        await asyncio.sleep(10)
+        assert cluster.state.incident_progress == progress
+
+        subscribe(cluster, "hook", INCIDENTS)
+        await asyncio.sleep(10)
+        switch(cluster, WWW_2, up=False)
+        await asyncio.sleep(10)
+        switch(cluster, WWW_1, WWW_2, up=True)
+        await asyncio.sleep(10)
+
+    inbox = run(tmp_path, [HOOK], play).inboxes["hook"]
+
+    assert list_events(inbox)[:2] == [("endpoint.down", "warning"), ("incident.active", "critical")]
+    check_ends(inbox)
+
+
 def test_report_that_the_log_refuses_brings_back_events(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -22,7 +22,7 @@ def test_all_views_show_a_name_without_an_address(run_commands: RunCommands, clu
     assert sentence in text(api.get(f"/services/{WWW}").text)
     assert sentence in run_commands(f"service show {WWW}")[0].out
     assert "(no address)" in run_commands("service list")[0].out
-    assert run_commands("service list -o csv")[0].out.rstrip().endswith(",no_address")
+    assert run_commands("service list -o csv")[0].out.rstrip().endswith(",no_address,down")
     (status,) = run_commands("status")
     assert status.code == 10
     assert status.out.startswith(f"{WWW} is missing addresses. Cluster")

@@ -289,6 +289,8 @@ class Generator:
                 return tuple(self._value(info.item_type) for _ in range(self._pick((1, 1, 1, 2))))
             case inspect.TupleType():
                 return tuple(map(self._value, info.item_types))
+            case inspect.DictType():
+                return {self._value(info.key_type): self._value(info.value_type)}
             case inspect.BoolType():
                 return self._chance(0.6)
             case inspect.IntType():

@@ -12,6 +12,7 @@ from node.api.http.query_params import read_count
 from node.api.v1.maintenances import post_maintenances
 from node.api.v1.schedule import propose_cancellation
 from node.api_types.builders.schedule import scheduled_row
+from node.api_types.plans import AnswerChange
 from node.dashboard.layout import form, page, render_page
 from node.dashboard.override_forms import describe_start, propose_for_selectors, read_times
 from node.dashboard.preview import call_api, propose_or_preview
@@ -73,8 +74,11 @@ def post_schedule(context: ApiContext, request: Request) -> Reply:
         command=SCHEDULE.list_command,
         next_path=PATH,
         message=describe_start(action.capitalize(), context, sent),
-        lines=[
-            f"~today, {answer.name} {answer.type} would become {', '.join(answer.after) or 'empty'}"
-            for answer in proposal.preview_fields.get("answers", ())
-        ],
+        lines=list(map(_describe_answer, proposal.preview_fields.get("answers", ()))),
     )
+
+
+def _describe_answer(answer: AnswerChange) -> str:
+    """Return the line of a preview for an answer that the plan would change today."""
+    clients = f" ({answer.clients})" if answer.clients else ""
+    return f"~today, {answer.name} {answer.type}{clients} would become {', '.join(answer.after) or 'empty'}"

@@ -28,6 +28,14 @@ def test_plan_is_made_after_a_preview(api: Api, sent: dict[str, str], shown: str
     assert "local: &lt;b&gt;move" in api.get("/schedule").text
 
 
+def test_preview_names_the_class_that_gets_another_answer(api: Api) -> None:
+    api.put("/v1/classes/office", json={"networks": ["10.0.0.0/8"]}).raise_for_status()
+    body = {"class_addresses": ["office=10.0.0.5"]}
+    api.put(f"/v1{SERVICE}/endpoints/192.0.2.11", json=body).raise_for_status()
+    preview = send(api, "/schedule", action="drain", endpoints="192.0.2.10", from_at=START)
+    assert "www.example.org A (class office) would become 10.0.0.5" in text(preview.text)
+
+
 def test_consent_to_an_empty_answer_outlasts_the_preview(api: Api) -> None:
     preview = send(api, "/schedule", action="drain", endpoints="*/*", from_at=START, allow_empty="on")
     api.call("POST", "/schedule", data=hidden(preview))

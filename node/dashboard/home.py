@@ -75,6 +75,7 @@ _PAGES_OF_COMMANDS = {
     "push": _NextPage("Open push targets", "/settings/push", ("push list", "push show")),
     "notify": _NextPage("Open notifications", "/settings/notifications", ("notify list",)),
     "class": _NextPage("Open client classes", "/settings/classes", ("class list",)),
+    "schedule": _NextPage("Open schedule", "/schedule", ("schedule list",)),
     "token": _NextPage("Open tokens", "/settings/tokens", ("token list", "token create")),
     "user": _NextPage("Open users", "/settings/users", ("user list",)),
 }

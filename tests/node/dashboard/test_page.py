@@ -53,6 +53,7 @@ def test_home_shows_a_failure_once_with_its_cause(api: Api) -> None:
         ("service show", "www.example.org", "For 6m Open service"),
         ("service list", "", "For 6m Open services"),
         ("dnssec ds", "example.org", "For 6m Open DNSSEC"),
+        ("schedule list", "", "For 6m Open schedule"),
         ("push show", "knot", "For 6m Open push targets"),
         ("explain", "alias.example.org", "For 6m Explain answer"),
         ("explain", "example.org", "qdns explain example.org · for 6m Open zone"),

@@ -36,6 +36,7 @@ _PHRASES = {
     r" Ask another node: --api \S+": " Open another node.",
     r": qdns record set NAME A \S+ --ttl 300": "",
     r"second addresses with --class-address": "second addresses, on the page of each endpoint",
+    r"qdns service set (\S+) --pool": r'set "Nobody visits this name" in the advanced settings of \1',
     r"qdns stats --by client": "the page Traffic",
     r"qdns undo \S+ --dry-run": "",
 }

@@ -86,6 +86,10 @@ def test_manual_has_the_named_pages(path: str, title: str) -> None:
     ("message", "shown"),
     [
         ("on hold until 2027-01-09T22:24:41.123Z; wait", "on hold until 2027-01-09 22:24:41 UTC; wait"),
+        (
+            "say so once: qdns service set eu.a.test --pool",
+            'say so once: set "Nobody visits this name" in the advanced settings of eu.a.test',
+        ),
         ("to change it: qdns zone set ZONE --retry TIME", "to change it: use the zone's Settings tab"),
         (
             "change them, with qdns zone set ZONE --ns NAME and at the registrar, and wait",

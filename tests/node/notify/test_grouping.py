@@ -171,6 +171,7 @@ def test_new_failure_is_not_abandoned_with_an_old_one(receiver: Receiver) -> Non
     [
         (CHAT, 0),
         (MAIL, 0),
+        (Receiver("pager", Chat("pagerduty://key@key")), 0),
         (HOOK, 1),
         (Receiver("team", CHAT.channel, Subscription(events=("node.votes_cleared",))), 1),
         (Receiver("team", CHAT.channel, Subscription(events=("node.*",))), 1),

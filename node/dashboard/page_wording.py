@@ -6,6 +6,8 @@ same; tests/node/dashboard/test_page_wording.py lists those. Never pass the data
 
 import re
 
+from node.health.terms import ALLOW_EMPTY_PARAMETER
+from node.state.schedule import BLOCKED_TODAY
 from node.util.shell import QUOTED_WORD
 
 MANUAL_PAGES = {
@@ -19,6 +21,9 @@ _TIME = re.compile(
     r"|(?:^|(?<=[ (]))(?<!such as )(?<!write )(\d{4}-\d\d-\d\d)T(\d\d:\d\d:\d\d)(?:\.\d{3})?Z\b"
 )
 """A time that the node tells. One in quotes or within a word is a user's data, and an example must stay valid input."""
+_CONSENT_TO_PLAN = (
+    'plan it on the page Schedule, and tick "Drain even if a name is left without a healthy endpoint"'
+)
 _PHRASES = {
     r"let the service replace it: qdns service create --replace": 'tick "Replace existing records"',
     r"let the new record replace the other one: qdns record set --replace": "edit or delete the other record",
@@ -68,6 +73,8 @@ def word_for_page(text: str) -> str:
     text = _TIME.sub(lambda match: f"{match[1]} {match[2]} UTC" if match[1] else match[0], text)
     for path, title in MANUAL_PAGES.items():
         text = text.replace(path, f"the manual's page “{title}”")
+    if text.startswith(BLOCKED_TODAY):
+        text = text.replace(f"add {ALLOW_EMPTY_PARAMETER}", _CONSENT_TO_PLAN)
     if "--" not in text:
         return text
     for pattern, phrase in _PHRASES.items():

@@ -21,6 +21,7 @@ from node.zone.name import ROOT, Name, sort_key
 
 type Schedule = Map[ScheduleKey, ScheduleRow]
 
+BLOCKED_TODAY = "if the drain were due now, it would be blocked"
 HIDDEN_REFUSAL = "the reason may concern other zones, so ask an administrator"
 
 

@@ -12,7 +12,7 @@ from node.api.http.request_body import read_model, read_optional_model
 from node.api.http.routes import ALLOW_EMPTY, Route
 from node.api.v1.many_services import ServiceSelectors
 from node.api.v1.responses import write_response
-from node.api.v1.schedule import make_changes
+from node.api.v1.schedule import make_changes, warn_of_overlaps
 from node.api.v1.selected_writes import SelectedWrite
 from node.api.v1.selectors import select_services
 from node.api.v1.services import find_service
@@ -82,6 +82,7 @@ def _find_starts(
     period = read_period("maintenance", body, body.from_at, now_ms, MAINTENANCE_S)
     if period.from_ms > now_ms and format_rules.has_schedule(context.state().format):
         changes = make_changes(request, "maintenance", period, dict.fromkeys(fqdns, ()))
+        warn_of_overlaps(context.state(), request, changes)
         return [SCHEDULE.put(change) for change in changes]
     return [SetMaintenance(fqdn, True, period.from_ms, period.until_ms) for fqdn in fqdns]
 

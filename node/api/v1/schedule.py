@@ -21,12 +21,14 @@ from node.api_types.plans import AnswerChange
 from node.api_types.schedule import ScheduledRow
 from node.state.apply.schedule import SCHEDULE
 from node.state.changes.plan_starts import PlanBlocked, find_steps
+from node.state.event_values import format_some
 from node.state.model.command import BatchCommand, Command, Step
 from node.state.model.command_types import SetMaintenance
 from node.state.model.schedule_types import ScheduledAction, ScheduledChange, ScheduleRow
 from node.state.model.token_scopes import whole_zones
-from node.state.schedule import ScheduledPlan, join_rows, list_plans, make_id
+from node.state.schedule import BLOCKED_TODAY, ScheduledPlan, describe_change, join_rows, list_plans, make_id
 from node.state.state import Accepted, State
+from node.state.tree import find_relatives
 from node.util import format_rules
 from node.zone.name import Name
 
@@ -102,6 +104,25 @@ def make_changes(
     ]
 
 
+def warn_of_overlaps(state: State, request: Request, changes: Sequence[ScheduledChange]) -> None:
+    """Name the other plans for the time and the trees of a new one. A trial of today cannot show their effect."""
+    if not changes:
+        return
+    new = changes[0]
+    others = [plan for plan in list_plans(state) if plan.terms.id != new.id and plan.terms.overlaps(new)]
+    if not others:
+        return
+
+    relatives = find_relatives(state, [state.services[change.fqdn] for change in changes])
+    related = {change.id: change for plan in others for change in plan.changes if change.fqdn in relatives}
+    texts = [f"plan {id_} ({describe_change(change)})" for id_, change in related.items()]
+    if texts:
+        request.warnings.append(
+            f"this overlaps with {format_some(texts)} in the same service or tree of pools; "
+            "check that enough servers stay in use, or a drain will be blocked"
+        )
+
+
 def propose_drain(
     context: ApiContext, request: Request, period: Period, selectors: Sequence[str], services: Iterable[Name]
 ) -> Proposal:
@@ -120,6 +141,7 @@ def propose_drain(
     require_permitted(command, state.whole, request, context)
     (plan,) = join_rows(ScheduleRow(change, 0) for change in changes)
     answers = _try_today(context, request, plan)
+    warn_of_overlaps(state, request, changes)
 
     def answer(after: State, accepted: Accepted) -> Response:
         row = msgspec.structs.replace(scheduled_row(plan), index=accepted.index)
@@ -138,7 +160,7 @@ def _try_today(context: ApiContext, request: Request, plan: ScheduledPlan) -> li
         answers = try_commands(steps, trial_request, context, None).answers if steps else []
     except (PlanBlocked, Problem) as refusal:
         hint = f"; {refusal.hint}" if isinstance(refusal, Problem) and refusal.hint else ""
-        request.warnings.append(f"if the drain were due now, it would be blocked: {refusal}{hint}")
+        request.warnings.append(f"{BLOCKED_TODAY}: {refusal}{hint}")
         return []
     request.warnings += (f"if the drain began now: {warning}" for warning in trial_request.warnings)
     return answers

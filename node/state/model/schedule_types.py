@@ -40,6 +40,10 @@ class ScheduledChange(msgspec.Struct, frozen=True, omit_defaults=True):
         """Return whether its time is over."""
         return 0 < self.until_ms <= now_ms
 
+    def overlaps(self, other: ScheduledChange) -> bool:
+        """Return whether both are in force at some time."""
+        return not self.has_ended(other.from_ms) and not other.has_ended(self.from_ms)
+
 
 class ScheduleRow(Row[ScheduledChange], frozen=True):
     """A scheduled change in the log."""

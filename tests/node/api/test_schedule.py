@@ -12,9 +12,12 @@ from node.state.state import ZoneView
 from node.state.zone_view import update_view
 from node.zone.name import from_text
 from tests.support.api import tokens
+from tests.support.api.authentication import bearer, with_token
 from tests.support.api.customers import BLUE, GREEN, add_customers, blue_green
-from tests.support.api.fake_cluster import NOW_MS, WWW, Api
+from tests.support.api.fake_cluster import NOW_MS, WWW, Api, FakeCluster
 from tests.support.api.schedule import HOUR_S, Leader, list_plans, period, plan_drain, plan_maintenance
+from tests.support.state.hosts import unchecked
+from tests.support.state.regions import APP, TwoRegions
 
 SERVICE = "/v1/services/www.example.org"
 ONE = "192.0.2.10"
@@ -73,6 +76,44 @@ def test_refusal_of_today_is_only_a_warning(api: Api) -> None:
     assert reply.status_code == 200
     assert "if the drain were due now, it would be blocked: " in reply.headers["Qdns-Warning"]
     assert "www.example.org" in reply.headers["Qdns-Warning"]
+
+
+@pytest.mark.parametrize(
+    ("after_s", "for_s", "overlaps"),
+    [(HOUR_S + 60, 60, True), (60, None, True), (60, HOUR_S - 60, False), (2 * HOUR_S, None, False)],
+)
+def test_plan_names_another_one_in_its_tree_at_that_time(
+    after_s: int, for_s: int | None, overlaps: bool
+) -> None:
+    api = Api(FakeCluster(TwoRegions(pool=True).state))
+    (first,) = plan_drain(api, "*/site:eu").json()["plans"]
+    reply = plan_drain(api, "*/site:us", after_s=after_s, for_s=for_s).raise_for_status()
+    assert (f"plan {first['id']} (drain of site:eu from " in reply.headers.get("Qdns-Warning", "")) == overlaps
+
+
+def test_maintenance_names_a_drain_below_it() -> None:
+    api = Api(FakeCluster(TwoRegions(pool=True).state))
+    (first,) = plan_drain(api, "*/site:eu").json()["plans"]
+    body = {"services": [APP], "action": "start"} | period(HOUR_S, 60)
+    assert first["id"] in plan_maintenance(api, APP).headers["Qdns-Warning"]
+    assert first["id"] in api.call("POST", "/v1/maintenances", json=body).headers["Qdns-Warning"]
+
+
+def test_plan_overlaps_neither_itself_nor_one_of_another_tree(api: Api) -> None:
+    add_customers(api.cluster, "a.shop")
+    plan_drain(api, BLUE).raise_for_status()
+    plan_drain(api, ONE).raise_for_status()
+    assert "overlaps" not in plan_drain(api, ONE).headers.get("Qdns-Warning", "")
+
+
+def test_limited_client_hears_of_no_plan_in_the_pool_of_another_zone() -> None:
+    regions = TwoRegions(pool=True)
+    regions.do(unchecked("own.example.com", APP))
+    api = Api(FakeCluster(regions.state))
+    plan_drain(api, "*/site:eu").raise_for_status()
+    limited = with_token(api.cluster, "endpoints:operate zone=example.com")
+    reply = plan_maintenance(limited, "own.example.com", headers=bearer()).raise_for_status()
+    assert "overlaps" not in reply.headers.get("Qdns-Warning", "")
 
 
 def test_repeated_request_plans_nothing_twice(api: Api) -> None:

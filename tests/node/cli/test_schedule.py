@@ -39,3 +39,8 @@ def test_second_maintenance_lists_both(run_commands: RunCommands) -> None:
     plan = "service maintenance www.example.org on --start"
     *_, result = run_commands(f"{plan} 24h", f"{plan} 48h")
     assert result.out.count("maintenance scheduled from") == 2
+
+
+def test_warning_of_a_blocked_drain_names_the_option(run_commands: RunCommands) -> None:
+    (result,) = run_commands("endpoint drain www.example.org/* --start 24h")
+    assert "or add --allow-empty" in result.err

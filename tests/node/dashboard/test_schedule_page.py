@@ -69,3 +69,18 @@ def test_blocked_plan_says_why(api: Api, path: str) -> None:
     plan_drain(api, "www.example.org/*")
     Leader(api.cluster).run_at(HOUR_S)
     assert "would leave www.example.org without a healthy endpoint" in text(api.get(path).text)
+
+
+def test_warning_of_a_blocked_drain_names_the_field(api: Api) -> None:
+    label = "Drain even if a name is left without a healthy endpoint"
+    preview = text(send(api, "/schedule", action="drain", endpoints="*/*", from_at=START).text)
+    assert label in preview
+    assert "allow_empty=true" not in preview
+    assert label in api.get("/schedule").text
+
+
+def test_start_is_listed_in_utc_as_it_was_typed(api: Api) -> None:
+    send(api, SERVICE, action="drain", endpoint="192.0.2.10", from_at=START)
+    page = api.get("/schedule").text
+    assert "2099-01-01 22:00 UTC" in page
+    assert "data-local" not in page

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
+from typing import Literal
 
 from starlette.responses import RedirectResponse, Response
 
@@ -34,7 +35,7 @@ from node.probe.history import uptime_percent
 from node.state.changes.older_events import iter_kept_events
 from node.state.explanation_types import Condition
 from node.state.health_report import health_of_service
-from node.state.name_health import has_check
+from node.state.name_health import assess_name, has_check, is_resting_pool
 from node.state.service_health import describe_fallback
 from node.state.state import ServiceState, State, ZoneView
 from node.stats.reader import TrafficQuestion
@@ -46,9 +47,11 @@ ACTIVITY_SHOWN = 8
 _INCIDENT_CODES = ("endpoint_down", "service_down", "fail_open")
 """The status has merged those of these problems that have one cause."""
 _TONES = {"critical": "bad", "warning": "warn", "note": "info"}
-_COUNTED_AS: dict[Condition, str] = {
+type _CountedState = Condition | Literal["resting"]
+_COUNTED_AS: dict[_CountedState, str] = {
     "up": "healthy",
     "overridden": "with overrides",
+    "resting": "not in use",
     "fallback": "on fallback",
     "maintenance": "in maintenance",
     "degraded": "degraded",
@@ -139,8 +142,10 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
     return Compute(lambda: show(context.for_thread()))
 
 
-def _counted_state(state: State, stored: ServiceState) -> Condition:
+def _counted_state(state: State, stored: ServiceState) -> _CountedState:
     health = health_of_service(state, stored)
+    if health.state == "no_address" and is_resting_pool(state, stored, assess_name(state, stored)):
+        return "resting"
     return "checking" if is_unchecked(health) else health.state
 
 
@@ -197,8 +202,10 @@ def _iter_banners(state: State, status: ClusterStatus, names: set[str]) -> Itera
         title = ""
         text = as_sentence(word_for_page(problem.text), names)
         cause = ""
+        times = [problem.since_at]
         if service is not None and problem.code in _INCIDENT_CODES:
             title, text, cause = _describe_failure(problem, service)
+            times += (endpoint.since_at for endpoint in service.failed_endpoints)
         # The node and each of its services report this long advice.
         if has_ping_advice:
             text = text.replace(f": {PING_ADVICE}", "")
@@ -212,7 +219,7 @@ def _iter_banners(state: State, status: ClusterStatus, names: set[str]) -> Itera
             target.path,
             title,
             cause,
-            problem.since_at,
+            min(filter(None, times), default=None),
             command,
             is_incident=problem.code in _INCIDENT_CODES,
         )

@@ -43,7 +43,11 @@ class EndpointSummary(NamedTuple):
 def summarize_endpoint(stored: ServiceState, service: ServiceSummary, endpoint: EndpointRow) -> EndpointSummary:
     """Return a summary such as "Down", "HTTP 503", since when, and "kept in DNS". ``service`` is that of ``stored``."""
     host = stored.hosts.get(endpoint.host or endpoint.address)
-    summary = _summarize_state(service, endpoint, is_pool=host is not None and host.publisher is not None)
+    pool = host if host is not None and host.publisher is not None else None
+    summary = _summarize_state(service, endpoint, is_pool=pool is not None)
+    if pool is not None and endpoint.host and not endpoint.override and (pool.is_down or not endpoint.voted_on):
+        # The row has the time of its pool's change, and the server may have failed long before that.
+        summary = summary._replace(since_at=None)
     is_explained = endpoint.reason == "not in use" or endpoint.override_kind in WITHDRAWN
     if endpoint.published or endpoint.verdict == "down" or is_explained:
         return summary
@@ -77,9 +81,10 @@ def _summarize_state(service: ServiceSummary, endpoint: EndpointRow, *, is_pool:
     if not endpoint.voted_on and not endpoint.host:
         verdicts = ["down" if row.address in dead else row.verdict for row in service.addresses_of(endpoint)]
         tone = "warn" if tone == "ok" and "down" in verdicts else tone
-        return EndpointSummary(
-            badge, tone, cause=describe_addresses(verdicts) if verdicts else "", since_at=None, note=""
-        )
+        cause = describe_addresses(verdicts) if verdicts else ""
+        if is_pool:  # the rows lack the servers that it has withdrawn, so a count would hide their failure
+            cause = "some addresses are down" if "down" in verdicts and "up" in verdicts else ""
+        return EndpointSummary(badge, tone, cause, since_at=None, note="")
 
     if endpoint.verdict == "down":
         note = "kept in DNS" if endpoint.published else ""

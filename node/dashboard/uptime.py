@@ -2,12 +2,14 @@
 
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 from urllib.parse import urlencode
 
 from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.http_types import Compute, Download, Reply, Request
+from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_count
 from node.api.uptime import PeerHistories, ask_voters, build_rows, format_day
 from node.api.v1.uptime import read_days, select_names
@@ -30,7 +32,21 @@ def get_report(context: ApiContext, request: Request) -> Reply:
     """Show a page of the names that match a filter, with their uptime on the chosen days."""
     state = context.state()
     today = context.cluster.now_ms() // DAY_MS
-    days = read_days(request, context.cluster.now_ms())
+    render = partial(
+        render_page,
+        "uptime.html.j2",
+        context,
+        request,
+        part="services",
+        oldest_day=format_day(today - DAYS.slots + 1),
+        today=format_day(today),
+    )
+    try:
+        days = read_days(request, context.cluster.now_ms())
+    except Problem as problem:  # the form stays, so that the dates can be corrected
+        typed = {key: request.query.get(key, "") for key in ("since", "until")}
+        return render(command="qdns service uptime", period=typed, error=problem)
+
     names = _find_names(state, request)
     number = max(1, min(read_count(request, "page", 1), -(-len(names) // PAGE_SIZE)))
     shown = names[(number - 1) * PAGE_SIZE : number * PAGE_SIZE]
@@ -39,11 +55,8 @@ def get_report(context: ApiContext, request: Request) -> Reply:
 
     def show(peers: PeerHistories) -> Response:
         rows = build_rows(context, state, shown, days, peers)
-        return render_page(
-            "uptime.html.j2",
-            context,
-            request,
-            part="services",
+        return render(
+            error=None,
             command=f"qdns service uptime --since {period['since']} --until {period['until']}",
             rows=[(row, fqdn in state.services) for row, fqdn in zip(rows, shown, strict=True)],
             missing=peers.missing,
@@ -51,8 +64,6 @@ def get_report(context: ApiContext, request: Request) -> Reply:
             number=number,
             size=PAGE_SIZE,
             period=period,
-            oldest_day=format_day(today - DAYS.slots + 1),
-            today=format_day(today),
             filters=urlencode(filters),
             duration=format_duration,
         )

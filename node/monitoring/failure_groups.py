@@ -10,6 +10,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from node.api_types.problems import FailureGroup, StatusProblem
+from node.api_types.times import format_time
 from node.monitoring.service_problems import name_of_service
 from node.state.incident_faults import Fault, FaultKey, find_faults
 from node.state.incident_groups import group_faults
@@ -86,7 +87,8 @@ def _iter_groups(
         group = groups[number]
         if len(replaced) == 1 and not _has_several_names(group):
             continue
-        summary = replace(replaced[0], text=describe_incident(describe_faults(state, group)) + remark)
+        text = describe_incident(describe_faults(state, group)) + remark
+        summary = replace(replaced[0], text=text, since_at=_find_start(state, group) or replaced[0].since_at)
         subjects = list(dict.fromkeys(problem.subject for problem in replaced))
         if len(subjects) > 1:
             public = {
@@ -95,6 +97,18 @@ def _iter_groups(
             command = ["show", *public] if len(public) == 1 else ["list"]
             summary = replace(summary, subject="", next=["qdns", "service", *command], is_pool=UNSET)
         yield FailureGroup(summary, sorted({problem.code for problem in replaced}), subjects)
+
+
+def _find_start(state: State, group: Sequence[Fault]) -> str | None:
+    """Return when the first of the servers that are down has failed. The worst problem often begins later."""
+    keys = {fault.key for fault in group}
+    times_ms = (
+        row.at_ms
+        for fqdn in {fault.name for fault in group if fault.server}
+        for key, row in state.services[fqdn].endpoints
+        if row.verdict == "down" and (fqdn, key) in keys
+    )
+    return format_time(min(times_ms, default=0))
 
 
 def _find_group(state: State, fqdn: Name, numbers: Mapping[FaultKey, int]) -> int | None:

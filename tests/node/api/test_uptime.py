@@ -223,6 +223,20 @@ def test_the_page_shows_the_rows_of_its_filter(watched: Watched) -> None:
     assert "100%" in page
 
 
+@pytest.mark.parametrize(
+    ("since", "until", "message"),
+    [(TODAY, "2001-01-01", "is later than"), ("2001-01-01", "2001-01-02", "is outside of the 90 days")],
+)
+def test_the_page_keeps_its_form_for_a_wrong_period(
+    watched: Watched, since: str, until: str, message: str
+) -> None:
+    page = watched.api().get(f"/uptime?since={since}&until={until}").text
+
+    assert message in page
+    assert f'name="since" value="{since}"' in page
+    assert "Download CSV" not in page
+
+
 def test_the_download_keeps_a_name_from_being_a_formula(watched: Watched) -> None:
     watched.regions.do(PutZone(from_text("-cmd.test"), SETTINGS))
     watched.regions.do(alias("-cmd.test", APP))

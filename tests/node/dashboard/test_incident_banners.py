@@ -1,5 +1,7 @@
 """The open incidents on Home, and above the zones of a limited client."""
 
+import pytest
+
 from node.state.model.command import PutZone
 from node.zone.name import from_text
 from tests.support.api.authentication import bearer, with_token
@@ -39,3 +41,17 @@ def test_limited_client_sees_only_its_part_of_an_incident(cluster: FakeCluster) 
     assert "Open incidents shop.example.com is down." in text(page)
     assert APP not in page
     assert "192.0.2.77" not in page
+
+
+@pytest.mark.parametrize("has_alias", [False, True])
+def test_age_of_an_incident_is_that_of_its_first_fault(cluster: FakeCluster, has_alias: bool) -> None:
+    cluster.do(PutZone(COM, SETTINGS))
+    cluster.do(pool(APP, "192.0.2.77", "192.0.2.78"))
+    if has_alias:
+        cluster.do(alias("shop.example.com", APP))
+    cluster.vote("192.0.2.77", False, fqdn=from_text(APP))
+    cluster.now_ms += 14_000
+    cluster.vote("192.0.2.78", False, fqdn=from_text(APP))
+    cluster.now_ms += 9_000
+
+    assert "first failure 23s ago" in text(Api(cluster).get("/").text).lower()

@@ -716,3 +716,9 @@ def test_server_with_a_record_of_its_own_is_safe_by_that_name(
     page = text(api.get(by_name).text)
     assert "Yes, web1.example.org is safe to switch off" in page
     assert "web1.example.org keeps its own record" in page
+
+
+def test_new_service_can_be_a_pool(api: Api) -> None:
+    assert 'name="pool"' in api.get("/new-service").text
+    send(api, "/new-service", **FORM, pool="on")
+    assert api.get(f"/v1/services/{FORM['fqdn']}").json()["definition"]["pool"]

@@ -110,7 +110,7 @@ def test_pool_has_the_state_of_its_own_checks() -> None:
     site = Site(EU)
     site.do(unchecked(WWW, EU, NEW))
     shown = page(site, SERVICE)
-    assert f"{EU} Up 2 of 2 addresses up" in shown
+    assert f"{EU} Up" in shown
     assert f"{NEW} Not checked" in shown
 
 

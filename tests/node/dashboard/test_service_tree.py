@@ -4,7 +4,7 @@ import pytest
 
 from node.api_types.builders.services import service_row
 from node.dashboard.badges import health_badge
-from node.dashboard.service_texts import summarize_endpoint
+from node.dashboard.service_texts import EndpointSummary, summarize_endpoint
 from node.dashboard.service_tree import ALIASES_MAX, CHILDREN_MAX, ServiceTree, TreeRow, build_tree
 from node.health.service import IpAddress
 from node.state.state import State, ZoneView
@@ -159,5 +159,41 @@ def test_the_rows_of_a_service_do_not_call_a_dead_server_of_its_pool_up() -> Non
     summaries = {row.address: summarize_endpoint(stored, service, row) for row in service.endpoints}
 
     assert summaries[EU_1].badge == "Down"
-    assert summaries[EU].cause == "1 of 2 addresses up"
+    assert summaries[EU].cause == "some addresses are down"
     assert health_badge(regions.state, stored) == ("Failing, 3 of 4 up", "bad")
+
+
+def summarize_row(regions: TwoRegions, key: str) -> EndpointSummary:
+    stored = regions.stored(APP)
+    service = service_row(regions.state, stored)
+    return summarize_endpoint(stored, service, next(row for row in service.endpoints if row.address == key))
+
+
+def test_the_row_of_a_pool_does_not_count_only_the_servers_that_are_left() -> None:
+    regions = TwoRegions(min_up=2)
+    regions.fail(EU_1)
+
+    summary = summarize_row(regions, EU)
+
+    assert summary.badge == "Too few up"
+    assert summary.cause == ""
+
+
+def test_a_server_is_not_down_only_since_the_outage_of_its_pool() -> None:
+    regions = TwoRegions()
+    regions.fail(EU_1, EU_2)
+
+    summary = summarize_row(regions, EU_1)
+
+    assert summary.badge == "Down"
+    assert summary.since_at is None
+
+
+def test_home_does_not_miss_the_addresses_of_a_drained_pool() -> None:
+    regions = TwoRegions(pool=True)
+    regions.override("drain", EU, EU_1, EU_2)
+
+    page = Api(FakeCluster(regions.state)).get("/").text
+
+    assert "1 not in use" in page
+    assert "missing addresses" not in page

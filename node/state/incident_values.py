@@ -19,6 +19,7 @@ from node.zone.name import Name, format_name, from_text
 
 _SAMPLE_MAX = 100
 """The number of servers that are asked for the reason of their failure."""
+_REASONS_MAX = 2
 
 
 def severity_of(faults: Iterable[Fault]) -> Severity:
@@ -134,7 +135,7 @@ def _site_values(key: str, sites: Sequence[str]) -> dict[str, str]:
 
 
 def _server_values(state: State, faults: Iterable[Fault]) -> dict[str, str]:
-    """Return the servers, the display names of the first ones, and why most of them have failed."""
+    """Return the servers, the display names of the first ones, and the most common reasons of their failures."""
     services = {fault.server: state.whole.services[fault.name] for fault in faults}
     keys = sorted(services)
     values = list_values("servers", keys)
@@ -149,8 +150,9 @@ def _server_values(state: State, faults: Iterable[Fault]) -> dict[str, str]:
     rows = [dict(services[key].endpoints)[key] for key in keys[:_SAMPLE_MAX]]
     if rows and all(row.is_flapping for row in rows):
         values["hold"] = "flapping"
-    for evidence, _ in Counter(filter(None, map(_find_evidence, rows))).most_common(1):
-        values["evidence"] = evidence
+    if reasons := [reason for reason, _ in Counter(filter(None, map(_find_evidence, rows))).most_common()]:
+        others = ["another reason"] if len(reasons) > _REASONS_MAX else []
+        values["evidence"] = " or ".join(reasons[:_REASONS_MAX] + others)
     return values
 
 

@@ -63,6 +63,26 @@ def test_the_loss_of_both_regions_is_one_critical_line() -> None:
     assert line.text.startswith(f"{APP} and {CUSTOMER} are down")
 
 
+@pytest.mark.parametrize(
+    ("reasons", "expected"),
+    [
+        (("timeout", "timeout", "timeout"), "(timeout)"),
+        (("timeout", "HTTP 503", "HTTP 503"), "(HTTP 503 or timeout)"),
+        (("timeout", "HTTP 503", "HTTP 500"), "or another reason)"),
+    ],
+)
+def test_a_line_does_not_give_one_reason_for_different_failures(
+    reasons: tuple[str, ...], expected: str
+) -> None:
+    regions = TwoRegions(pool=True)
+
+    for service, server, reason in zip((EU, EU, US), (EU_1, EU_2, US_1), reasons, strict=True):
+        regions.vote(service, server, up=False, evidence=reason)
+
+    (line,) = lines_of(regions.state)
+    assert expected in line.text
+
+
 def test_a_pool_without_the_mark_stays_critical() -> None:
     regions = TwoRegions()
 
